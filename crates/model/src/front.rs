@@ -4,7 +4,7 @@
 use crate::id::{NodeId, ServiceId, TaskId};
 use crate::service::ServiceSpec;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 /// What the labels that routers read begin with. Those of Traefik are understood, too.
@@ -56,6 +56,9 @@ pub struct FrontService {
     /// The tasks that accept requests. One that was told to stop is no longer here.
     #[serde(default)]
     pub tasks: Vec<FrontTask>,
+    /// Nodes that have died with tasks of it. Requests that are on their way there get no answer.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub dead: BTreeSet<NodeId>,
 }
 
 /// The port if neither labels nor service name one.

@@ -4,6 +4,7 @@ use crate::backend::Address;
 use crate::body::RequestBody;
 use crate::dial;
 use crate::labels::Scheme;
+use crate::table::Table;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::cell::RefCell;
@@ -12,6 +13,7 @@ use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
 
 /// How many connections to one address wait.
 const MOST: usize = 256;
@@ -33,6 +35,8 @@ pub struct Pool {
     waiting: RefCell<HashMap<Address, Vec<(Sender, Instant)>>>,
     /// Each with the time of its last request.
     shared: RefCell<HashMap<Address, (SharedSender, Instant)>>,
+    /// For the router of each other node: breaks all connections through it, also those in use.
+    relays: RefCell<HashMap<IpAddr, CancellationToken>>,
 }
 
 /// A connection for one request.
@@ -65,7 +69,7 @@ impl Pool {
                         return Ok(Connection::Own(sender));
                     }
                 }
-                Ok(Connection::Own(open(address).await?))
+                Ok(Connection::Own(open(address, self.death(address)).await?))
             }
             Scheme::H2c => {
                 if let Some((sender, last)) = self.shared.borrow_mut().get_mut(&address)
@@ -74,11 +78,17 @@ impl Pool {
                     *last = Instant::now();
                     return Ok(Connection::Shared(sender.clone()));
                 }
-                let sender = open_shared(address).await?;
+                let sender = open_shared(address, self.death(address)).await?;
                 self.shared.borrow_mut().insert(address, (sender.clone(), Instant::now()));
                 Ok(Connection::Shared(sender))
             }
         }
+    }
+
+    /// Is cancelled when the node of an address is known to be dead.
+    fn death(&self, address: Address) -> CancellationToken {
+        let mut relays = self.relays.borrow_mut();
+        address.relay.map(|relay| relays.entry(relay.ip()).or_default().child_token()).unwrap_or_default()
     }
 
     fn waiting(&self, address: Address, may_repeat: bool) -> Option<Sender> {
@@ -103,9 +113,12 @@ impl Pool {
         }
     }
 
-    /// Closes connections that have waited for too long, and those to containers that get no more requests. `reached` says
-    /// of each container whether its service may sleep.
-    pub fn tidy(&self, reached: &HashMap<IpAddr, bool>) {
+    /// Closes connections that have waited for too long, and those to containers that get no more requests. Those to dead nodes
+    /// break, so that their requests can go elsewhere.
+    pub fn tidy(&self, Table { reached, dead, .. }: &Table) {
+        for death in dead.iter().filter_map(|relay| self.relays.borrow_mut().remove(relay)) {
+            death.cancel();
+        }
         let may_stay = |address: &Address, since: &Instant| {
             let may_sleep = reached.get(&address.to.ip());
             may_sleep.is_some_and(|sleeps| since.elapsed() < if *sleeps { SHORTEST } else { LONGEST })
@@ -122,21 +135,21 @@ impl Pool {
     }
 }
 
-async fn open(address: Address) -> io::Result<Sender> {
+async fn open(address: Address, death: CancellationToken) -> io::Result<Sender> {
     let stream = dial::connect(address).await?;
     let (sender, connection) =
         http1::Builder::new().handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     // Its errors reach whoever has sent the request.
-    tokio::task::spawn_local(async move { drop(connection.with_upgrades().await) });
+    tokio::task::spawn_local(death.run_until_cancelled_owned(connection.with_upgrades()));
     Ok(sender)
 }
 
-async fn open_shared(address: Address) -> io::Result<SharedSender> {
+async fn open_shared(address: Address, death: CancellationToken) -> io::Result<SharedSender> {
     let stream = dial::connect(address).await?;
     let mut builder = http2::Builder::new(Here);
     builder.timer(TokioTimer::new()).keep_alive_interval(Duration::from_secs(20));
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    tokio::task::spawn_local(async move { drop(connection.await) });
+    tokio::task::spawn_local(death.run_until_cancelled_owned(connection));
     Ok(sender)
 }
 

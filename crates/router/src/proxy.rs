@@ -25,6 +25,7 @@ use hyper_util::rt::TokioIo;
 use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -241,7 +242,7 @@ impl Passage {
                     }
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(PAUSE.1);
-                    later = self.worker.shared.table().services.get(&service.id).cloned();
+                    later = self.present(service);
                     continue;
                 }
                 let left = PATIENCE.saturating_sub(self.begun.elapsed());
@@ -256,6 +257,7 @@ impl Passage {
                     task.load.distrust();
                     tried.push(task.id().clone());
                     port = Some(address.to.port());
+                    later = self.present(service);
                     continue;
                 }
             };
@@ -276,11 +278,17 @@ impl Passage {
                         task.load.distrust();
                         tried.push(task.id().clone());
                         request = same;
+                        later = self.present(service);
                     }
                     _ => return Err(Failure::Broken(error)),
                 },
             }
         }
+    }
+
+    /// A service with the tasks that it has now.
+    fn present(&self, service: &Service) -> Option<Arc<Service>> {
+        self.worker.shared.table().services.get(&service.id).cloned()
     }
 
     /// Sends a request. After an error, it comes back if it was not sent.

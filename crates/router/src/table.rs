@@ -65,6 +65,8 @@ pub struct Table {
     pub reached: HashMap<IpAddr, bool>,
     /// Those on this node. Only these are reached for other nodes.
     pub local: HashSet<IpAddr>,
+    /// The routers of nodes that have died.
+    pub dead: HashSet<IpAddr>,
 }
 
 /// Requests that one or more services want.
@@ -108,6 +110,7 @@ impl Table {
             table.local.extend(here.flat_map(|task| &task.addresses));
             let all = wanted.tasks.iter().flat_map(|task| &task.addresses);
             table.reached.extend(all.map(|ip| (*ip, wanted.wakes)));
+            table.dead.extend(wanted.dead.iter().filter_map(|node| known.place.others.get(node)));
             if wanted.wakes {
                 table.by_vip.extend(wanted.vips.iter().map(|vip| (*vip, Arc::clone(&service))));
                 let ports = wanted.published.iter();

@@ -387,6 +387,26 @@ fn other_protocols_go_through() {
 }
 
 #[test]
+fn a_request_on_its_way_to_a_dead_node_goes_elsewhere_when_the_managers_know_it() {
+    let router = Router::start();
+    let relay = TcpListener::bind(("127.0.0.22", RELAY_PORT)).expect("the relay's port");
+    let server = Server::start("127.0.0.11:0", "I live");
+    let (port, far) = (server.address.port(), id(NodeId::parse, "n2"));
+    let place = Place { others: [(far.clone(), IpAddr::from([127, 0, 0, 22]))].into(), ..Place::default() };
+    router.shared.follow(Update { place: Some(place), ..Update::default() });
+    router.follow(vec![service("web", port, &[("n2", TWO)])]);
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| router.get("web.example", "/"));
+        let (mut silent, _) = relay.accept().expect("a connection");
+        silent.write_all(&[0]).expect("it is accepted");
+        // The greeting, and the beginning of the request.
+        silent.read_exact(&mut [0; 30]).expect("the request");
+        router.follow(vec![FrontService { dead: [far].into(), ..here("web", port, &[ONE]) }]);
+        assert!(client.join().expect("an answer").contains("I live"));
+    });
+}
+
+#[test]
 fn containers_of_other_nodes_are_reached_through_their_routers() {
     let (here, there) = (Router::start(), Router::start());
     let relay = TcpListener::bind(("127.0.0.21", RELAY_PORT)).expect("the relay's port");

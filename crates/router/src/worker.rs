@@ -261,8 +261,8 @@ async fn work(
                 }
             }
             // Containers that are about to end must not hold connections on which requests could come.
-            _ = changes.changed() => worker.pool.tidy(&worker.shared.table().reached),
-            _ = tidy.tick() => worker.pool.tidy(&worker.shared.table().reached),
+            _ = changes.changed() => worker.pool.tidy(&worker.shared.table()),
+            _ = tidy.tick() => worker.pool.tidy(&worker.shared.table()),
         }
     }
 }

@@ -88,6 +88,8 @@ fn fronted(state: &State, service: &Service) -> Option<FrontService> {
     let meshed =
         |port: &&PortConfig| port.protocol == Transport::Tcp && port.publish_mode == PublishMode::Ingress;
     let meshed = service.endpoint.ports.iter().filter(meshed);
+    let unfinished = state.tasks_of_service(&service.id).filter(|task| !task.status.state.is_terminal());
+    let dead = unfinished.filter_map(|task| state.node(&task.node_id)).filter(|node| node.status.gone);
     Some(FrontService {
         id: service.id.clone(),
         name: service.spec.name.clone(),
@@ -99,5 +101,6 @@ fn fronted(state: &State, service: &Service) -> Option<FrontService> {
         vips: service.endpoint.virtual_ips.iter().filter_map(|vip| address_of(&vip.addr)).collect(),
         published: meshed.map(|port| (port.published_port, port.target_port)).collect(),
         tasks,
+        dead: dead.map(|node| node.id.clone()).collect(),
     })
 }
