@@ -33,6 +33,9 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "npm", shown_by: &["/usr/bin/npm"] },
     Package { name: "mmdebstrap", shown_by: &["/usr/bin/mmdebstrap"] },
     Package { name: "chromium", shown_by: &["/usr/bin/chromium"] },
+    Package { name: "systemd", shown_by: &["/usr/bin/systemd-analyze"] },
+    Package { name: "postgresql", shown_by: &["/usr/lib/postgresql/15/bin/postgres"] },
+    Package { name: "libfaketime", shown_by: &["/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"] },
 ];
 
 /// For `cargo xtask vm`. The kernel is only downloaded, not installed.

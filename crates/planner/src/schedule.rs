@@ -1,78 +1,139 @@
-//! Times by the clock, from cron expressions.
+//! Times by the clock: cron expressions, systemd's calendar form, intervals and single dates.
 //!
-//! On the two nights when clocks change, a fixed time occurs exactly once and a star follows the wall clock, as with Debian's
-//! cron.
+//! `entry` tells the forms apart. `cron` and `calendar` each give a `pattern`, which knows only the clock on the wall.
+//! `nights` turns its times into moments: when clocks change, a fixed time occurs exactly once and a star follows the
+//! wall clock, as with Debian's cron.
 
-use croner::Cron;
-use croner::parser::{CronParser, FixedTimeRule};
+mod calendar;
+mod cron;
+mod entry;
+mod nights;
+mod pattern;
+#[cfg(test)]
+mod tests;
+
+use entry::Entry;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use std::time::Duration;
+
+const MOST_ENTRIES: usize = 100;
 
 /// When something is due.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Schedule {
-    cron: Cron,
-    zone: TimeZone,
-}
+pub struct Schedule(Entry);
 
 impl Schedule {
-    /// Reads a cron expression of five fields, or six with seconds. `Err` says what is wrong, or that the time never comes.
-    pub fn parse(expression: &str, zone: &TimeZone) -> Result<Self, String> {
-        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let cron = parser.parse(expression).map_err(|error| format!("{expression:?}: {error}"))?;
-        let schedule = Self { cron, zone: zone.clone() };
-        // Leap days are eight years apart at most.
-        match schedule.next(Timestamp::UNIX_EPOCH) {
-            Some(_) => Ok(schedule),
-            None => Err(format!("{expression:?} names a time that never comes")),
-        }
+    /// Reads one entry of a [`Timetable`]; intervals count from 1970. `Err` says what is wrong, or that the time never
+    /// comes.
+    pub fn parse(text: &str, zone: &TimeZone) -> Result<Self, String> {
+        let entry = Entry::parse(text, zone, Timestamp::UNIX_EPOCH)?;
+        entry.check(Timestamp::UNIX_EPOCH)?;
+        Ok(Self(entry))
     }
 
     /// The first time after a moment.
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
-        let after = after.to_zoned_datetime(self.zone.clone());
-        self.cron.find_next_occurrence(&after, false).ok().map(|next| next.timestamp())
+        self.0.next(after)
+    }
+}
+
+/// Several schedules at once. A time that two of them name counts once.
+#[derive(Debug, Clone)]
+pub struct Timetable {
+    entries: Vec<Entry>,
+}
+
+/// A time to come, for people to read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Upcoming {
+    /// The moment.
+    pub at: Timestamp,
+    /// The same in the zone of its entry: `Sun 2027-03-28 03:00:00 CEST`.
+    pub local: String,
+    /// What a change of the clocks means for it. Mostly empty.
+    pub note: String,
+}
+
+impl Timetable {
+    /// Reads up to 100 entries, separated by `;`. It looks for no times: see [`check`](Self::check).
+    ///
+    /// | form | examples |
+    /// |---|---|
+    /// | crontab(5), also with seconds in front | `30 2 * * mon-fri`, `*/10 * * * * *`, `0 0 L * *`, `@daily` |
+    /// | calendar, from systemd.time(7) | `Mon..Fri 08:30`, `*-*~01 23:00`, `quarterly` |
+    /// | interval, counted from `origin` | `@every 90s`, `every 1h30m` |
+    /// | one date | `2027-03-01 12:00`, `@at 2027-03-01T12:00:00+01:00` |
+    ///
+    /// An entry is in `zone`, unless it begins with `TZ=NAME` or `CRON_TZ=NAME` or ends with a zone's name. `Err` quotes
+    /// the entry and names the wrong field.
+    pub fn parse(text: &str, zone: &TimeZone, origin: Timestamp) -> Result<Self, String> {
+        let texts = text.split(';').map(str::trim).filter(|text| !text.is_empty());
+        if texts.clone().nth(MOST_ENTRIES).is_some() {
+            return Err(format!("a schedule may have at most {MOST_ENTRIES} entries"));
+        }
+        let entries = texts.map(|text| Entry::parse(text, zone, origin)).collect::<Result<_, _>>()?;
+        Ok(Self { entries })
+    }
+
+    /// `Err` names the first entry that has no time after `now`, and says why.
+    pub fn check(&self, now: Timestamp) -> Result<(), String> {
+        self.entries.iter().try_for_each(|entry| entry.check(now))
+    }
+
+    /// The first time strictly after a moment.
+    pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
+        self.entries.iter().filter_map(|entry| entry.next(after)).min()
+    }
+
+    /// The first `count` times after a moment. Of entries with the same time, the first one describes it.
+    pub fn upcoming(&self, after: Timestamp, count: usize) -> Vec<Upcoming> {
+        self.times(after).take(count).map(|due| due.entry.describe(due.since, due.at)).collect()
+    }
+
+    /// The mean distance of the next 21 times; `None` if there are fewer than two.
+    pub fn usual_gap(&self, after: Timestamp) -> Option<Duration> {
+        let mut times = self.times(after).map(|due| due.at);
+        let first = times.next()?;
+        let (gaps, last) = (1..=20).zip(times).last()?;
+        Some(last.duration_since(first).unsigned_abs() / gaps)
+    }
+
+    /// All times in order. An entry is asked again only when its time is used, as a rare one takes long to find.
+    fn times(&self, after: Timestamp) -> impl Iterator<Item = Due<'_>> {
+        let mut heads: Vec<_> = self.entries.iter().map(|entry| Due::first(entry, after)).collect();
+        std::iter::from_fn(move || {
+            let first = *heads.iter().flatten().min_by_key(|due| due.at)?;
+            for head in &mut heads {
+                if let Some(used) = head.filter(|due| due.at == first.at) {
+                    *head = Due::first(used.entry, used.at);
+                }
+            }
+            Some(first)
+        })
+    }
+}
+
+/// The first time of an entry after `since`.
+#[derive(Clone, Copy)]
+struct Due<'a> {
+    entry: &'a Entry,
+    since: Timestamp,
+    at: Timestamp,
+}
+
+impl<'a> Due<'a> {
+    fn first(entry: &'a Entry, since: Timestamp) -> Option<Self> {
+        Some(Self { entry, since, at: entry.next(since)? })
     }
 }
 
 /// The time zone with this name, such as `Europe/Berlin`.
 pub fn zone(name: &str) -> Result<TimeZone, String> {
-    TimeZone::get(name).map_err(|_| format!("{name:?} is no time zone such as Europe/Berlin"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The first times after a moment, as the clock on the wall shows them.
-    fn times(expression: &str, place: &str, after: &str, count: usize) -> Vec<String> {
-        let zone = zone(place).expect("a zone");
-        let schedule = Schedule::parse(expression, &zone).expect("an expression");
-        let mut now: Timestamp = after.parse().expect("a time");
-        let next = std::iter::from_fn(|| {
-            now = schedule.next(now)?;
-            Some(now.to_zoned_datetime(zone.clone()).strftime("%d. %H:%M %z").to_string())
-        });
-        next.take(count).collect()
-    }
-
-    /// What Debian's cron did on these nights (shared schedules.md).
-    #[test]
-    fn clocks_that_change_neither_lose_nor_repeat_a_fixed_time() {
-        let spring = "2027-03-27T12:00:00Z";
-        assert_eq!(times("30 2 * * *", "Europe/Berlin", spring, 2), ["28. 03:00 +0200", "29. 02:30 +0200"]);
-        assert_eq!(times("*/20 2 * * *", "Europe/Berlin", spring, 1), ["29. 02:00 +0200"]);
-        let autumn = "2027-10-30T12:00:00Z";
-        assert_eq!(times("30 2 * * *", "Europe/Berlin", autumn, 2), ["31. 02:30 +0200", "01. 02:30 +0100"]);
-        assert_eq!(times("*/30 2 * * *", "Europe/Berlin", autumn, 4).last().unwrap(), "31. 02:30 +0100");
-    }
-
-    #[test]
-    fn wrong_times_are_refused() {
-        let why = |text: &str| Schedule::parse(text, &TimeZone::UTC).expect_err("it is wrong");
-        assert!(why("0 0 30 2 *").contains("never comes"), "{}", why("0 0 30 2 *"));
-        assert!(why("99 * * * *").starts_with("\"99"));
-        assert!(why("soon").starts_with("\"soon\""));
-        assert!(zone("Mars/Olympus").is_err());
-    }
+    // `localtime` lies among the zones' files, but may mean another zone on each manager.
+    let real = |zone: &TimeZone| !zone.is_unknown() && !name.eq_ignore_ascii_case("localtime");
+    TimeZone::get(name)
+        .ok()
+        .filter(real)
+        .ok_or_else(|| format!("{name:?} is no time zone such as Europe/Berlin"))
 }

@@ -1,0 +1,59 @@
+//! A pattern is a set of times on the wall clock, in no zone.
+
+use jiff::civil::{Date, DateTime, Time};
+
+/// A second in nanoseconds.
+pub(super) const SECOND: i64 = 1_000_000_000;
+
+/// The rarest day is 29 February on a given weekday: it comes every 28 years, and after 40 around 2100.
+const LONGEST_WAIT: i16 = 40;
+
+/// What each field allows.
+pub(super) trait Pattern {
+    /// Whether no field of the time of day begins with a star.
+    fn is_fixed(&self) -> bool;
+    /// The last year, if years are named.
+    fn last_year(&self) -> Option<i16>;
+    fn has_month(&self, year: i16, month: i8) -> bool;
+    fn has_day(&self, date: Date) -> bool;
+    fn has_hour(&self, hour: i8) -> bool;
+    fn has_minute(&self, minute: i8) -> bool;
+    /// The first point of a minute that is not before `from`, both in nanoseconds.
+    fn first_in_minute(&self, from: i64) -> Option<i64>;
+
+    /// The year after which a search that begins in `year` may give up.
+    fn horizon(&self, year: i16) -> i16 {
+        self.last_year().unwrap_or(year + LONGEST_WAIT)
+    }
+
+    /// The first time that is not before `from`, up to the end of the year `horizon`.
+    fn first(&self, from: DateTime, horizon: i16) -> Option<DateTime> {
+        let (mut date, mut earliest) = (from.date(), from.time());
+        while date.year() <= horizon {
+            if !self.has_month(date.year(), date.month()) {
+                date = date.last_of_month();
+            } else if self.has_day(date)
+                && let Some(time) = self.first_in_day(earliest)
+            {
+                return Some(date.to_datetime(time));
+            }
+            (date, earliest) = (date.tomorrow().ok()?, Time::midnight());
+        }
+        None
+    }
+
+    /// The first time of day that is not before `from`.
+    fn first_in_day(&self, from: Time) -> Option<Time> {
+        let passed = i64::from(from.second()) * SECOND + i64::from(from.subsec_nanosecond());
+        for hour in (from.hour()..24).filter(|&hour| self.has_hour(hour)) {
+            let first = if hour == from.hour() { from.minute() } else { 0 };
+            for minute in (first..60).filter(|&minute| self.has_minute(minute)) {
+                let begun = (hour, minute) == (from.hour(), from.minute());
+                if let Some(point) = self.first_in_minute(if begun { passed } else { 0 }) {
+                    return Time::new(hour, minute, (point / SECOND) as i8, (point % SECOND) as i32).ok();
+                }
+            }
+        }
+        None
+    }
+}
