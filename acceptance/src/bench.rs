@@ -10,6 +10,7 @@ pub mod dockerd;
 pub mod engine;
 pub mod functions;
 pub mod images;
+pub mod jobs;
 pub mod memory;
 pub mod network;
 pub mod router;

@@ -25,3 +25,4 @@ pub mod suite;
 pub mod terminal;
 pub mod traffic;
 pub mod wait;
+pub mod witness;

@@ -7,6 +7,7 @@ mod client;
 mod dns;
 mod load;
 mod server;
+mod work;
 
 use std::process::ExitCode;
 
@@ -16,6 +17,7 @@ sample-server udp ADDRESS:PORT TEXT [COUNT]
 sample-server dns NAME [SERVER[:PORT]]  addresses, one a line
 sample-server ptr ADDRESS
 sample-server sink PORT | blast ADDRESS:PORT SECONDS | connects ADDRESS:PORT COUNT
+sample-server work FOLDER MILLISECONDS  an attempt of a job, witnessed in FOLDER/starts
 sample-server exit CODE | sleep SECONDS | cat FILE | env | lines COUNT";
 
 fn main() -> ExitCode {
@@ -34,6 +36,8 @@ fn main() -> ExitCode {
         ["sink", port] => number(port).and_then(|p| load::sink(u16::try_from(p).unwrap_or(9000))),
         ["blast", target, seconds] => number(seconds).and_then(|s| load::blast(target, s)),
         ["connects", target, count] => number(count).and_then(|n| load::connects(target, n)),
+        ["work", folder, millis] => number(millis)
+            .and_then(|millis| work::work(folder, millis).map_err(|e| format!("work in {folder}: {e}"))),
         ["exit", code] => return ExitCode::from(code.parse().unwrap_or(1)),
         ["sleep", seconds] => number(seconds).map(|s| std::thread::sleep(std::time::Duration::from_secs(s))),
         ["cat", file] => {

@@ -119,7 +119,7 @@ fn until_running(socket: &Path, count: usize) -> Result<(), String> {
 }
 
 /// Processor time that the daemons, resolvers and monitors of the playground use during some work.
-fn cost(nodes: &Nodes, work: impl FnOnce() -> Result<(), String>) -> Result<Duration, String> {
+pub(super) fn cost(nodes: &Nodes, work: impl FnOnce() -> Result<(), String>) -> Result<Duration, String> {
     let before = spent(nodes);
     work()?;
     Ok(spent(nodes).saturating_sub(before))

@@ -2,8 +2,8 @@
 //! fail for being slow.
 
 use acceptance::bench::{
-    applications, build, burst, day, engine, functions, images, memory, network, router, runtime, services,
-    starts,
+    applications, build, burst, day, engine, functions, images, jobs, memory, network, router, runtime,
+    services, starts,
 };
 use std::process::ExitCode;
 
@@ -21,6 +21,8 @@ const ALL: &[Bench] = &[
     ("router", router::run),
     ("functions", functions::run),
     ("day", day::run),
+    ("jobs", jobs::run),
+    ("resting", jobs::resting),
     ("services", services::run),
     ("burst", burst::run),
     ("starts", many_starts),

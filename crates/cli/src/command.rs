@@ -11,6 +11,7 @@ pub mod doctor;
 pub mod each;
 pub mod image;
 pub mod inspect;
+pub mod job;
 pub mod network;
 pub mod node;
 pub mod panel;
@@ -98,6 +99,9 @@ pub enum Command {
     /// Manage services of the cluster
     #[command(subcommand)]
     Service(service::Service),
+    /// Manage jobs: work by the clock, after other jobs, or on request
+    #[command(subcommand)]
+    Job(job::Job),
     /// Manage secrets of the cluster
     #[command(subcommand)]
     Secret(cluster_data::Secret),
@@ -198,6 +202,7 @@ impl Command {
             Command::System(command) => command.run(context).await,
             Command::Swarm(command) => command.run(context).await,
             Command::Node(command) => command.run(context).await,
+            Command::Job(command) => command.run(context).await,
             Command::Service(command) => command.run(context).await,
             Command::Secret(command) => command.run(context).await,
             Command::Config(command) => command.run(context).await,

@@ -7,9 +7,11 @@
 //! | worker ([`worker`]) | assignments | overlay state, goals of runners, the tasks that were applied |
 //! | networks ([`networks`]) | assignments | the index of the last assignment whose networks exist here |
 //! | runner, one for each task ([`runner`]) | its goal, its container | reports |
+//! | sweeper ([`logs`]) | a timer | nothing; it removes the logs of runs that have left the history |
 //! | keeper ([`disk`]) | assignments, reports | the agent's file, from which it starts again |
 
 pub mod disk;
+pub mod lease;
 pub mod logs;
 pub mod networks;
 pub mod reports;
@@ -80,6 +82,7 @@ struct Shared {
     networked: watch::Sender<u64>,
     /// On all nodes, the networks match the store's state at this index.
     settled: watch::Sender<u64>,
+    lease: lease::Lease,
     role: watch::Sender<Option<NodeRole>>,
     link: watch::Sender<Link>,
     reports: Arc<Reports>,
@@ -124,6 +127,7 @@ impl Agent {
             followed: watch::Sender::default(),
             networked: watch::Sender::default(),
             settled: watch::Sender::default(),
+            lease: lease::Lease::default(),
             role: watch::Sender::default(),
             link: watch::Sender::default(),
             reports: Arc::new(Reports::new(saved.map(|saved| saved.statuses).unwrap_or_default())),
@@ -137,6 +141,7 @@ impl Agent {
         tasks.spawn(worker::run(agent.clone()));
         tasks.spawn(networks::run(agent.clone()));
         tasks.spawn(disk::keep(agent.clone()));
+        tasks.spawn(logs::sweep(agent.clone()));
         tasks.spawn(session::run(agent.clone()));
         Ok(agent)
     }

@@ -103,6 +103,11 @@ impl Cluster {
         self.manager().ok().map(|manager| manager.store.read())
     }
 
+    /// The cluster's time on a manager, and this node's on others.
+    pub fn now(&self) -> jiff::Timestamp {
+        self.manager().map_or_else(|_| jiff::Timestamp::now(), |manager| manager.store.now())
+    }
+
     /// Where this manager stands in Raft; `None` on other nodes.
     pub fn raft_state(&self) -> Option<RaftState> {
         self.manager().ok().map(|manager| manager.store.raft_state())

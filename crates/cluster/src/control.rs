@@ -43,6 +43,7 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
             services::update(manager, &id, version, *spec, auth, rollback, trace).await
         }
         Request::RemoveService { id } => services::remove(manager, &id).await,
+        Request::Job { name, action } => services::act(manager, &name, action).await,
         Request::UpdateNode { id, version, spec } => nodes::update(manager, &id, version, spec).await,
         Request::RemoveNode { id, force } => nodes::remove(manager, &id, force).await,
         Request::CreateNetwork { spec } => networks::create(manager, *spec).await,
@@ -67,14 +68,19 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
 
 /// Checks and proposes while holding the lock for writes. If an object that was read for the check has
 /// changed, it starts again.
-async fn commit<T>(manager: &Manager, check: impl Fn(&Arc<State>) -> Result<(Vec<Change>, T)>) -> Result<T> {
+pub(crate) async fn commit<T>(
+    manager: &Manager,
+    check: impl Fn(&Arc<State>) -> Result<(Vec<Change>, T)>,
+) -> Result<T> {
     let _writes = manager.exclusive().await;
     let mut last = Error::out_of_sequence();
     for _ in 0..TRIES {
         let (changes, value) = check(&manager.store.read())?;
         match manager.store.propose(changes).await {
             Ok(_) => return Ok(value),
-            Err(ProposeError::Refused(refused)) if matches!(refused.why, Refusal::OutOfSequence(_)) => {
+            Err(ProposeError::Refused(refused))
+                if matches!(refused.why, Refusal::OutOfSequence(_) | Refusal::Exists(_)) =>
+            {
                 last = ProposeError::Refused(refused).into();
             }
             Err(error) => return Err(error.into()),

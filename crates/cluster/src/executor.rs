@@ -22,6 +22,7 @@ use crate::rpc::leader::LeaderCalls;
 use futures_util::StreamExt;
 use gantry_model::front::{CERTIFICATE_LABEL, CHALLENGE_LABEL, FrontService};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
+use gantry_model::job::RunId;
 use gantry_model::load::ServiceLoad;
 use gantry_model::network::Network;
 use gantry_model::node::{NodeDescription, PathTrouble};
@@ -33,6 +34,7 @@ use gantry_planner::Assignment;
 use serde::{Deserialize, Serialize};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Instant;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 
@@ -100,6 +102,24 @@ pub trait Executor: Send + Sync + 'static {
     async fn figure(&self, address: &str) -> Result<f64, TaskError> {
         Err(TaskError(format!("this node can't ask {address}")))
     }
+
+    /// Sends a JSON document to a web hook.
+    async fn tell(&self, _address: &str, _document: String) -> Result<(), TaskError> {
+        Err(TaskError("this node can't call web hooks".to_owned()))
+    }
+
+    /// Lets the tasks of singletons run until a moment. Then they must end, even if this process is dead.
+    fn extend_lease(&self, _until: Instant) -> Result<(), TaskError> {
+        Err(TaskError("this node can't hold a lease".to_owned()))
+    }
+
+    /// The runs of which this node keeps a log, although their tasks are gone.
+    async fn logged_runs(&self) -> Vec<RunId> {
+        Vec::new()
+    }
+
+    /// Removes the logs of these runs.
+    async fn forget_runs(&self, _runs: Vec<RunId>) {}
 
     /// Changes when a request begins to wait for a task. The leader learns of it at once.
     fn waiting(&self) -> Option<watch::Receiver<u64>> {
@@ -228,6 +248,11 @@ pub trait TaskController: Send + Sync {
 
     /// Removes the container and everything that belongs to it. Stops it first if necessary.
     async fn remove(&self) -> Result<(), TaskError>;
+
+    /// Whether the step that has failed was cut off by the node, through no fault of the task.
+    fn was_interrupted(&self) -> bool {
+        false
+    }
 
     /// The known data of the container, for `Status.ContainerStatus`.
     async fn container(&self) -> Option<TaskContainerStatus>;

@@ -6,8 +6,10 @@ mod members;
 mod nodes;
 mod plan;
 mod scale;
+mod webhooks;
 
 use crate::manager::Manager;
+use crate::raft::store::RaftState;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -57,6 +59,7 @@ pub async fn run(manager: Manager) {
         lead(&manager, &stopped).await;
         manager.hub.close_all();
         manager.desk.clear();
+        manager.store.clocks().clear();
         if stopped.is_cancelled() {
             return;
         }
@@ -66,14 +69,18 @@ pub async fn run(manager: Manager) {
 
 async fn lead(manager: &Manager, stopped: &CancellationToken) {
     let term = Term { manager: manager.clone(), since: Instant::now(), end: stopped.child_token() };
+    // Another manager may have led between two looks, and given out leases.
+    let election = manager.store.raft_state().term;
     let watcher = async {
-        while manager.store.leads() && term.pause(TICK).await {}
+        let goes_on = |raft: RaftState| raft.leads && raft.term == election;
+        while goes_on(manager.store.raft_state()) && term.pause(TICK).await {}
         term.end.cancel();
     };
     tokio::join!(
         watcher,
         plan::run(term.clone()),
         scale::run(term.clone()),
+        webhooks::run(term.clone()),
         nodes::run(term.clone()),
         members::run(term.clone())
     );

@@ -6,6 +6,7 @@
 //! - [`Cluster`]: `open`, `init`, `join`, `leave`, `info`, reads, writes, logs, attachments, `shutdown`.
 
 pub(crate) mod agent;
+pub(crate) mod clocks;
 pub mod cluster;
 pub mod config;
 pub mod control;

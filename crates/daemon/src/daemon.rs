@@ -5,6 +5,7 @@ use crate::builds::{self, backend::Backend};
 use crate::front::acme::Failures;
 use crate::history::History;
 use crate::host::Host;
+use crate::job_trace;
 use crate::panel::Access;
 use crate::pull::Puller;
 use crate::routes::Locks;
@@ -82,6 +83,8 @@ pub struct Daemon {
     pub history: History,
     /// What needs attention.
     pub alerts: Alerts,
+    /// Why the trace of jobs can't be written.
+    pub job_trace: job_trace::Failure,
     /// Who may see the panel.
     pub panel: Access,
     /// Who changes which application.

@@ -3,7 +3,8 @@
 //!
 //! `container` and `files` are pure: they turn a task into a request to the engine. `controller` drives the
 //! container of one task, and finds it by its label after a restart. `hooks` runs programs in it at its start and
-//! end. `describe` makes the node's description.
+//! end. `describe` makes the node's description. `resident` calls the warm containers of jobs, and `run_logs` keeps the
+//! output of their runs.
 
 mod container;
 mod controller;
@@ -13,6 +14,8 @@ mod files;
 mod functions;
 mod hooks;
 mod listening;
+mod resident;
+mod run_logs;
 mod single;
 mod usage;
 
@@ -26,6 +29,7 @@ use gantry_cluster::executor::{
 };
 use gantry_engine::{ContainerView, CreateRequest, Engine, RemoveOptions, StdStream};
 use gantry_model::id::{NodeId, TaskId};
+use gantry_model::job::RunId;
 use gantry_model::load::ServiceLoad;
 use gantry_model::network::Network;
 use gantry_model::node::{NodeDescription, PathTrouble};
@@ -37,12 +41,14 @@ use gantry_planner::State;
 use gantry_router::Front;
 use std::collections::HashSet;
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Instant;
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
 pub use container::LABEL_TASK_ID;
 pub use describe::Description;
+pub use run_logs::RunLogs;
 
 /// The request for a container that is like those of a service, but belongs to no task.
 pub fn single(
@@ -64,6 +70,7 @@ pub struct NodeExecutor {
     front: Arc<Front>,
     puller: Arc<Puller>,
     description: Description,
+    run_logs: RunLogs,
     /// Takes clients that come through the cluster.
     clients: mpsc::Sender<UnixStream>,
     /// Cluster networks that this node makes itself.
@@ -78,9 +85,10 @@ impl NodeExecutor {
         front: Arc<Front>,
         puller: Arc<Puller>,
         description: Description,
+        run_logs: RunLogs,
         clients: mpsc::Sender<UnixStream>,
     ) -> Self {
-        Self { engine, networks, front, puller, description, clients, own_networks: Arc::default() }
+        Self { engine, networks, front, puller, description, run_logs, clients, own_networks: Arc::default() }
     }
 }
 
@@ -174,9 +182,13 @@ impl Executor for NodeExecutor {
     }
 
     fn controller(&self, task: TaskContext, images: ImageSource) -> Arc<dyn TaskController> {
+        let (engine, run_logs) = (self.engine.clone(), self.run_logs.clone());
+        if let Some(call) = task.task.call().cloned() {
+            return Arc::new(resident::Caller::new(engine, run_logs, task.task, call));
+        }
         let own = OwnNetworks { networks: Arc::clone(&self.networks), known: Arc::clone(&self.own_networks) };
         let images = Images { puller: Arc::clone(&self.puller), source: images };
-        Arc::new(Controller::new(self.engine.clone(), images, own, task))
+        Arc::new(Controller::new(engine, images, own, run_logs, task))
     }
 
     async fn export_image(
@@ -210,6 +222,7 @@ impl Executor for NodeExecutor {
             label(view, functions::LABEL_HOST).is_some_and(|host| !stays.contains(&host))
         };
         for view in all.iter().filter(|view| is_past(view) || is_alone(view)) {
+            self.run_logs.keep(&self.engine, view).await;
             let options = RemoveOptions { force: true, volumes: true, link: false };
             if let Err(error) = self.engine.containers.remove(view.id.as_str(), options).await {
                 tracing::warn!(
@@ -222,24 +235,31 @@ impl Executor for NodeExecutor {
     }
 
     async fn logs(&self, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError> {
-        let Some(view) = find(&self.engine, &task.id) else {
-            return Err(TaskError(format!("task {} has no container on this node any more", task.id)));
-        };
-        let wanted = gantry_engine::LogOptions {
-            stdout: options.stdout,
-            stderr: options.stderr,
-            since: options.since,
-            until: options.until,
-            tail: options.tail.map(|lines| usize::try_from(lines).unwrap_or(usize::MAX)),
-            follow: options.follow,
-        };
-        let lines = self
-            .engine
-            .processes
-            .logs(view.id.as_str(), wanted)
-            .await
-            .map_err(|error| TaskError::of(&error))?;
-        Ok(lines.map(|line| line.map(chunk).map_err(|error| TaskError::of(&error))).boxed())
+        match container_logs(&self.engine, task, options).await {
+            Err(_) if task.work.is_some() => self.run_logs.read(task, options).await,
+            logs => logs,
+        }
+    }
+
+    async fn logged_runs(&self) -> Vec<RunId> {
+        let logs = self.run_logs.clone();
+        tokio::task::spawn_blocking(move || logs.runs()).await.unwrap_or_default()
+    }
+
+    async fn forget_runs(&self, runs: Vec<RunId>) {
+        let logs = self.run_logs.clone();
+        if !runs.is_empty() {
+            drop(tokio::task::spawn_blocking(move || logs.forget(&runs.into_iter().collect())).await);
+        }
+    }
+
+    fn extend_lease(&self, until: Instant) -> Result<(), TaskError> {
+        self.engine.extend_lease(until).map_err(|error| TaskError::of(&error))
+    }
+
+    async fn tell(&self, address: &str, document: String) -> Result<(), TaskError> {
+        let told = gantry_images::client::tell(address, document.into(), self.puller.registries());
+        told.await.map_err(|error| TaskError::of(&error))
     }
 
     async fn loads(&self) -> Vec<ServiceLoad> {
@@ -267,6 +287,24 @@ impl Executor for NodeExecutor {
     fn silent_nodes(&self) -> Vec<NodeId> {
         self.networks.silent_nodes()
     }
+}
+
+/// The output of the container of a task.
+async fn container_logs(engine: &Engine, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError> {
+    let Some(view) = find(engine, &task.id) else {
+        return Err(TaskError(format!("task {} has no container on this node any more", task.id)));
+    };
+    let wanted = gantry_engine::LogOptions {
+        stdout: options.stdout,
+        stderr: options.stderr,
+        since: options.since,
+        until: options.until,
+        tail: options.tail.map(|lines| usize::try_from(lines).unwrap_or(usize::MAX)),
+        follow: options.follow,
+    };
+    let lines =
+        engine.processes.logs(view.id.as_str(), wanted).await.map_err(|error| TaskError::of(&error))?;
+    Ok(lines.map(|line| line.map(chunk).map_err(|error| TaskError::of(&error))).boxed())
 }
 
 fn chunk(line: gantry_engine::LogLine) -> LogChunk {

@@ -12,6 +12,7 @@
 //! | [`http`] | errors, requests, streamed answers, hijacked sessions | |
 //! | [`history`], [`alerts`] | what was used, and what needs attention | clocks |
 //! | [`telemetry`] | logs and traces for OpenTelemetry | the log, containers, requests |
+//! | [`job_trace`] | the events of jobs, for a file or PostgreSQL | a clock |
 //! | [`panel`] | pages for browsers, and who may see them | clients |
 //! | `front` | what the router of this node has to know | orders of the managers |
 //! | [`builds`] | images from Dockerfiles | clients |
@@ -28,6 +29,7 @@ mod front;
 pub mod history;
 pub mod host;
 pub mod http;
+pub mod job_trace;
 pub mod listen;
 pub mod lock;
 mod metrics;

@@ -7,6 +7,7 @@
 
 mod containers;
 mod front;
+mod jobs;
 mod node;
 mod swarm;
 
@@ -105,6 +106,7 @@ async fn metrics(daemon: Shared) -> Reply {
     let mut figures = node::figures(&daemon);
     figures.extend(containers::figures(&daemon).await);
     figures.extend(swarm::figures(&daemon));
+    figures.extend(jobs::figures(&daemon));
     figures.extend(node::registry(&daemon).await);
     figures.extend(front::figures(&daemon).await);
     let mut registry = Registry::default();

@@ -12,6 +12,7 @@ mod fields;
 mod history;
 mod hosts;
 mod images;
+mod jobs;
 mod networks;
 mod nodes;
 mod panel;
@@ -53,6 +54,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(alerts::routes())
         .merge(services::routes())
         .merge(tasks::routes())
+        .merge(jobs::routes())
         .merge(hosts::routes())
         .merge(secrets::routes())
         .merge(configs::routes())

@@ -240,6 +240,8 @@ pub struct Settings {
     pub alert_webhooks: Vec<String>,
     /// File with changes of the rules of alerts.
     pub alert_rules: Option<PathBuf>,
+    /// Where a manager writes the events of jobs.
+    pub job_trace: Option<crate::job_trace::Target>,
     /// The panel's address, and who may log in there.
     pub panel: PanelSettings,
     /// The front door.
@@ -295,6 +297,7 @@ impl Default for Settings {
             otlp_endpoint: None,
             alert_webhooks: Vec::new(),
             alert_rules: None,
+            job_trace: None,
             panel: PanelSettings::default(),
             front: FrontSettings::default(),
             default_ulimits: Vec::new(),
@@ -418,6 +421,8 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         "cluster-heartbeat-ms" => settings.cluster_heartbeat_ms = Some(number(name, value, "milliseconds")?),
         // This key is accepted, but its parts arrive as separate settings.
         "proxies" => {}
+        // The value may have a password.
+        "job-trace" => settings.job_trace = Some(value.parse().map_err(|expected| bad(name, "…", expected))?),
         "alert-rules" => settings.alert_rules = Some(value.into()),
         "alert-webhooks" if value.starts_with("http://") || value.starts_with("https://") => {
             settings.alert_webhooks.push(text());

@@ -15,10 +15,11 @@ use crate::attachments::{self, ClusterNetworks};
 use crate::builds::backend::Backend;
 use crate::builds::{self, Node};
 use crate::daemon::Daemon;
-use crate::executor::{Description, NodeExecutor};
+use crate::executor::{Description, NodeExecutor, RunLogs};
 use crate::front;
 use crate::history::{self, History};
 use crate::host::Host;
+use crate::job_trace;
 use crate::listen::{self, ListenError, Listener};
 use crate::lock::{DataLock, LockError};
 use crate::metrics;
@@ -276,6 +277,7 @@ async fn open(
         registry,
         clients,
         history,
+        job_trace: job_trace::Failure::default(),
         alerts: Alerts::default(),
         panel,
         applications: crate::routes::Locks::default(),
@@ -337,7 +339,8 @@ async fn open_cluster(
     let description =
         Description { hostname: name.to_owned(), host: host.clone(), labels: settings.labels.clone() };
     let (networks, front, puller) = (Arc::clone(networks), Arc::clone(front), Arc::clone(puller));
-    let executor = NodeExecutor::new(engine.clone(), networks, front, puller, description, clients);
+    let run_logs = RunLogs::new(&settings.data_root);
+    let executor = NodeExecutor::new(engine.clone(), networks, front, puller, description, run_logs, clients);
     let config = ClusterConfig {
         state_dir: settings.data_root.join("cluster"),
         executor: Arc::new(executor),
@@ -382,6 +385,7 @@ async fn serve_until_told(
     tasks.spawn(attachments::give_back_unused(Arc::clone(daemon), stop.clone()));
     tasks.spawn(telemetry::send(Arc::clone(daemon), stop.clone()));
     tasks.spawn(history::record(Arc::clone(daemon), stop.clone()));
+    tasks.spawn(job_trace::write(Arc::clone(daemon), stop.clone()));
     tasks.spawn(alerts::watch(Arc::clone(daemon), stop.clone()));
     tasks.spawn(front::acme::keep(Arc::clone(daemon), stop.clone()));
     let router = routes::router(Arc::clone(daemon));

@@ -112,6 +112,11 @@ impl Context {
         self.config.run_dir.join("c").join(&id[..32.min(id.len())])
     }
 
+    /// The file of the node's lease.
+    pub fn lease_path(&self) -> PathBuf {
+        self.config.run_dir.join("lease")
+    }
+
     /// The folder of an exec's monitor.
     pub fn exec_folder(&self, id: &str) -> PathBuf {
         self.config.run_dir.join("x").join(&id[..32.min(id.len())])

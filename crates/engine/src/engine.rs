@@ -5,7 +5,7 @@ use crate::config::EngineConfig;
 use crate::containers::Containers;
 use crate::context::Context;
 use crate::directory::Directory;
-use crate::error::Result;
+use crate::error::{Result, io};
 use crate::events::Event;
 use crate::processes::Processes;
 use crate::request::{DiskUsage, Filters, Flow};
@@ -14,8 +14,10 @@ use crate::volumes::Volumes;
 use futures_util::StreamExt;
 use gantry_images::Store;
 use gantry_network::Networks;
+use gantry_runtime::monitor::lease;
 use jiff::Timestamp;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The containers, processes, volumes and sandboxes of one node. Cloning is cheap.
 ///
@@ -72,6 +74,12 @@ impl Engine {
     /// The configuration.
     pub fn config(&self) -> &EngineConfig {
         &self.context.config
+    }
+
+    /// Lets leased containers run until a moment. Then their monitors kill them.
+    pub fn extend_lease(&self, until: Instant) -> Result<()> {
+        let path = self.context.lease_path();
+        lease::extend(&path, until).map_err(io("write the lease", &path))
     }
 
     /// The devices that vendors' files describe, by their whole names: `nvidia.com/gpu=0`.

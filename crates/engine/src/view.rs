@@ -176,3 +176,10 @@ pub struct NetworkView {
     /// The membership in each network, by network name.
     pub networks: BTreeMap<String, Membership>,
 }
+
+impl ContainerView {
+    /// Whether it was killed, or could not start, because the node's lease had run out.
+    pub fn has_lost_lease(&self) -> bool {
+        self.spec.leased && self.state.error.ends_with(gantry_runtime::monitor::lease::RAN_OUT)
+    }
+}

@@ -123,8 +123,8 @@ pub struct PruneOptions<'a> {
     pub dangling_only: bool,
     /// Only images made before.
     pub until: Option<Timestamp>,
-    /// Only images that this accepts (labels).
-    pub filter: &'a dyn Fn(&ImageConfig) -> bool,
+    /// Only images that this accepts.
+    pub filter: &'a dyn Fn(&Image) -> bool,
 }
 
 impl Store {
@@ -280,10 +280,7 @@ impl Store {
             let young =
                 options.until.is_some_and(|until| image.created().is_none_or(|created| created >= until));
             let spared = options.dangling_only && !image.is_dangling();
-            if young
-                || spared
-                || !(options.filter)(&image.config)
-                || family.iter().any(|id| !in_use(id).is_empty())
+            if young || spared || !(options.filter)(&image) || family.iter().any(|id| !in_use(id).is_empty())
             {
                 continue;
             }

@@ -389,7 +389,7 @@ fn prune_takes_what_nobody_uses() {
         true => vec![ContainerUse { id: container(1), running: false }],
         false => Vec::new(),
     };
-    let all = |_: &gantry_images::oci::ImageConfig| true;
+    let all = |_: &gantry_images::Image| true;
     let past = jiff::Timestamp::from_second(1).expect("time");
     let none = PruneOptions { dangling_only: true, until: Some(past), filter: &all };
     assert!(store.prune(none, &in_use).expect("prune").removed.is_empty());

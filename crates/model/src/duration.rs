@@ -67,6 +67,20 @@ pub fn format(duration: Duration) -> String {
     }
 }
 
+/// For fields with `#[serde(with = "duration::text")]`.
+pub(crate) mod text {
+    use serde::{Deserialize, Deserializer, Serializer};
+    use std::time::Duration;
+
+    pub fn serialize<S: Serializer>(value: &Duration, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&super::format(*value))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+        super::parse(&String::deserialize(from)?).map_err(serde::de::Error::custom)
+    }
+}
+
 fn trimmed(value: u128, unit: u128) -> String {
     let (whole, part) = (value / unit, value % unit);
     if part == 0 {

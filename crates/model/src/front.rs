@@ -99,7 +99,7 @@ pub fn labels_below(spec: &ServiceSpec, prefixes: &[&str]) -> BTreeMap<String, S
 }
 
 /// All labels. The service's come last, because they go before those of its containers.
-fn all_labels(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)> {
+pub fn all_labels(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)> {
     let of_container = spec.task_template.container_spec.iter().flat_map(|container| &container.labels);
     of_container.chain(&spec.labels)
 }

@@ -15,6 +15,7 @@ pub mod error;
 pub mod front;
 pub mod function;
 pub mod id;
+pub mod job;
 pub mod json;
 pub mod load;
 pub mod names;

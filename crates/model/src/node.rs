@@ -41,6 +41,9 @@ pub struct Node {
     /// Broken paths to other nodes, according to the node's probes.
     #[serde(rename = "GantryPaths", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<PathTrouble>,
+    /// By how many milliseconds its clock is ahead of the cluster's. A few seconds count as none.
+    #[serde(rename = "GantryClockSkew", skip_serializing_if = "crate::is_zero")]
+    pub clock_skew: i64,
 }
 
 /// The label of nodes that take tasks only when the others are full, and are emptied first.

@@ -97,9 +97,11 @@ pub struct Scale {
 }
 
 impl Service {
-    /// How many tasks a replicated service has now: as many as the scaler wants, or else the user.
+    /// How many tasks a replicated service has now: as many as the scaler wants, or else the user. A transient job
+    /// keeps none.
     pub fn replicas(&self) -> Option<u64> {
         match self.spec.mode {
+            ServiceMode::Replicated { .. } if crate::job::is_transient(&self.spec) => Some(0),
             ServiceMode::Replicated { replicas } => {
                 Some(self.scale.as_ref().map_or(replicas, |scale| scale.replicas))
             }
@@ -203,6 +205,9 @@ pub struct TaskSpec {
     /// The kind of task; `None` means a container.
     #[serde(with = "blank", skip_serializing_if = "Option::is_none")]
     pub runtime: Option<TaskRuntime>,
+    /// Whether the task runs only while its node has a lease. The managers set this from the label `gantry.singleton`.
+    #[serde(rename = "GantrySingleton", skip_serializing_if = "is_zero")]
+    pub singleton: bool,
 }
 
 words! {

@@ -9,6 +9,7 @@
 //! ```
 
 use crate::id::{NodeId, ServiceId, TaskId};
+use crate::job::{Call, RunId, Work};
 use crate::service::{PortConfig, TaskSpec, Version};
 use crate::shared::Shared;
 use crate::time::Time;
@@ -162,9 +163,22 @@ pub struct Task {
     /// failed or had to leave its node.
     #[serde(rename = "GantryTrace", skip_serializing_if = "String::is_empty")]
     pub trace: String,
+    /// What it does for a run of its job.
+    #[serde(rename = "GantryWork", skip_serializing_if = "Option::is_none")]
+    pub work: Option<Box<Work>>,
 }
 
 impl Task {
+    /// The run for which it works.
+    pub fn run_id(&self) -> Option<RunId> {
+        self.work.as_ref().map(|work| RunId::new(&self.service_id, work.run))
+    }
+
+    /// The container that does its work, if it has none of its own.
+    pub fn call(&self) -> Option<&Call> {
+        self.work.as_ref()?.call.as_ref()
+    }
+
     /// The name that its service asks for, with the number of its slot.
     pub fn asked_name(&self) -> Option<String> {
         let asked = &self.spec.container_spec.as_ref()?.container_name;

@@ -9,8 +9,9 @@ use crate::ids::Ids;
 use crate::object::{ClusterNetwork, Object, ObjectRef};
 use crate::plan::Plan;
 use crate::state::{Moment, Placement, State};
-use crate::table::{Handle, Keyed, Table};
+use crate::table::{Changed, Handle, Keyed, Table};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
+use gantry_model::job::{JobRecord, Run};
 use gantry_model::node::Node;
 use gantry_model::service::{Service, TaskSpec};
 use gantry_model::shared::Shared;
@@ -156,6 +157,20 @@ impl<'p> Draft<'p> {
         self.put(Object::Node(Box::new(node)));
     }
 
+    /// Creates or changes the record of a job, unless it is so already.
+    pub fn put_job(&mut self, job: JobRecord) {
+        if self.state.jobs.get(job.key()).is_none_or(|old| **old != job) {
+            self.put(Object::Job(Box::new(job)));
+        }
+    }
+
+    /// Creates or changes a run, unless it is so already.
+    pub fn put_run(&mut self, run: Run) {
+        if self.state.run(&run.id).is_none_or(|old| **old != run) {
+            self.put(Object::Run(Box::new(run)));
+        }
+    }
+
     /// Deletes an object.
     pub fn delete(&mut self, object: ObjectRef) {
         self.edits += 1;
@@ -174,6 +189,8 @@ impl<'p> Draft<'p> {
         changed(&self.base.nodes, &self.state.nodes, &mut changes, Object::Node);
         changed(&self.base.networks, &self.state.networks, &mut changes, Object::Network);
         changed(&self.base.services, &self.state.services, &mut changes, Object::Service);
+        changed(&self.base.jobs, &self.state.jobs, &mut changes, Object::Job);
+        changed(&self.base.runs, &self.state.runs, &mut changes, Object::Run);
         self.state.tasks.differences(&self.base.tasks, &mut |_, old, new| {
             // The handle may have been freed and given to another task.
             let kept = new.filter(|new| old.is_some_and(|old| old.id == new.id));
@@ -204,20 +221,21 @@ pub fn template_of(service: &Service) -> Cow<'_, TaskSpec> {
     }
 }
 
-/// The objects of a table that have changed. Tasks are the only objects that the planner creates and deletes.
+/// The objects of a table that were created, changed or deleted.
 fn changed<T: Keyed + Clone + PartialEq>(
     base: &Table<T>,
     table: &Table<T>,
     changes: &mut Vec<Change>,
     object: fn(Box<T>) -> Object,
 ) {
-    table.differences(base, &mut |_, old, new| {
-        if let (Some(old), Some(new)) = (old, new)
-            && old != new
-        {
-            changes.push(Change::replace(object(Box::new(new.as_ref().clone()))));
+    let object = |of: &Arc<T>| object(Box::new(T::clone(of)));
+    changes.extend(table.changes(base).into_iter().filter_map(|Changed { before, now }| {
+        match (before, now) {
+            (None, Some(now)) => Some(Change::create(object(now))),
+            (Some(before), Some(now)) => (before != now).then(|| Change::replace(object(now))),
+            (before, None) => Some(Change::delete(object(before?).reference())),
         }
-    });
+    }));
 }
 
 /// The changes to a task that existed before. Once a task has a node, its agent writes to it as well. So only

@@ -4,6 +4,7 @@
 use crate::allocator::is_reached_by_nodes;
 use crate::validate::Invalid;
 use gantry_model::id::{NodeId, ServiceId, TaskId};
+use gantry_model::job::is_transient;
 use gantry_model::service::{
     JobStatus, NetworkAttachmentConfig, NetworkAttachmentSpec, PortConfig, PublishMode, Service, ServiceSpec,
     TaskRuntime, TaskSpec, UpdateState, UpdateStatus, Version,
@@ -48,7 +49,7 @@ pub fn service_updated(
         updated.spec_version += 1;
         if updated.spec.mode.is_job() {
             updated.job_status = Some(iteration(updated.spec_version, Some(now)));
-        } else {
+        } else if !is_transient(&updated.spec) {
             updated.update_status = Some(started(UpdateState::Updating, "update in progress", now));
         }
     }
@@ -66,9 +67,10 @@ pub fn service_rolled_back(service: &Service, read: Version, now: Timestamp) -> 
     let mut back = service.clone();
     back.previous_spec = Some(std::mem::replace(&mut back.spec, previous));
     back.spec_version += 1;
+    back.update_status = None;
     if back.spec.mode.is_job() {
         back.job_status = Some(iteration(back.spec_version, Some(now)));
-    } else {
+    } else if !is_transient(&back.spec) {
         back.update_status = Some(started(UpdateState::RollbackStarted, "manually requested rollback", now));
     }
     Ok(back)

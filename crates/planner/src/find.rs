@@ -4,6 +4,7 @@ use crate::object::ClusterNetwork;
 use crate::state::State;
 use crate::table::{Keyed, Table};
 use crate::validate::Invalid;
+use gantry_model::job::{JobSpec, Run, RunId, RunState};
 use gantry_model::node::Node;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::Service;
@@ -16,6 +17,31 @@ pub fn service(state: &State, name: &str) -> Result<Arc<Service>, Invalid> {
         return Ok(Arc::clone(service));
     }
     find("service", state.services(), name, |_| false)
+}
+
+/// Finds a job: its service, and its settings.
+pub fn job(state: &State, name: &str) -> Result<(Arc<Service>, JobSpec), Invalid> {
+    let service = service(state, name).map_err(|error| match error {
+        Invalid::NotFound { name, .. } => Invalid::NotFound { kind: "job", name },
+        other => other,
+    })?;
+    let spec = JobSpec::of(&service.spec).map_err(Invalid::Spec)?;
+    let spec =
+        spec.ok_or_else(|| Invalid::Precondition(format!("{} is a service, but no job", service.spec.name)))?;
+    Ok((service, spec))
+}
+
+/// Finds a run of a job. Without a number it is the newest that has had its turn, or else the newest.
+pub fn run(state: &State, job: &Service, number: Option<u64>) -> Result<Arc<Run>, Invalid> {
+    let name = &job.spec.name;
+    if let Some(number) = number {
+        let run = state.run(&RunId::new(&job.id, number)).cloned();
+        return run.ok_or_else(|| Invalid::NotFound { kind: "run", name: format!("{number} of job {name}") });
+    }
+    let runs = state.runs_of(&job.id);
+    let newest =
+        runs.iter().rfind(|run| run.started_at.is_some() || run.state == RunState::Missed).or(runs.last());
+    newest.cloned().ok_or_else(|| Invalid::Precondition(format!("job {name} has no runs in its history")))
 }
 
 /// Finds a node, also by its host name.

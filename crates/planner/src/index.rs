@@ -1,10 +1,15 @@
 //! Indexes of the state. They are derived from the objects, and every change updates them.
 
+mod names;
+
+pub use names::Names;
+
 use crate::numbers::Numbers;
 use crate::object::ClusterNetwork;
 use crate::subnet::{AddressSet, address_of};
 use crate::table::{Handle, Keyed, Table};
 use gantry_model::id::{NodeId, ServiceId};
+use gantry_model::job::{self, JobSpec, Run};
 use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service};
@@ -20,6 +25,8 @@ pub struct TaskGroup {
     pub touched: u64,
     /// Handles of the tasks.
     pub tasks: Numbers,
+    /// Handles of the runs, if the service is a job.
+    pub runs: Numbers,
 }
 
 impl Keyed for TaskGroup {
@@ -141,13 +148,13 @@ fn published(service: &Service) -> impl Iterator<Item = &PortConfig> {
     service.spec.ports().iter().chain(&service.endpoint.ports).filter(|port| port.published_port != 0)
 }
 
-/// Adds a handle to a set or removes it, if the change to its task requires that.
-fn move_between(
+/// Adds a handle to a set or removes it, if the change to its object requires that.
+fn move_between<T>(
     set: &mut Numbers,
     handle: Handle,
-    old: Option<&Task>,
-    new: Option<&Task>,
-    belongs: fn(&Task) -> bool,
+    old: Option<&T>,
+    new: Option<&T>,
+    belongs: fn(&T) -> bool,
 ) {
     match (old.is_some_and(belongs), new.is_some_and(belongs)) {
         (false, true) => {
@@ -191,7 +198,15 @@ pub struct Indexes {
     /// may have no task.
     pub silent: Arc<BTreeSet<NodeId>>,
     /// Service names.
-    pub service_names: Arc<BTreeMap<String, ServiceId>>,
+    pub service_names: Names,
+    /// Handles of the services that are no transient jobs.
+    pub standing: Numbers,
+    /// Jobs, by the names of the jobs that they follow.
+    pub followers: Names,
+    /// Handles of the runs that have not ended.
+    pub open_runs: Numbers,
+    /// Handles of the runs about which a web hook has yet to be told.
+    pub untold_runs: Numbers,
     /// Published ports, with the services that publish them and in which mode.
     pub ports: Arc<BTreeMap<(Transport, u16), BTreeMap<ServiceId, PublishMode>>>,
     /// Tasks and addresses in use, by network.
@@ -210,19 +225,21 @@ impl Indexes {
         let service = old.or(new).map(|task| task.service_id.as_str()).unwrap_or_default();
         let group = self.group(service);
         group.touched = index;
-        match (old, new) {
-            (None, Some(_)) => {
-                group.tasks.insert(handle);
-            }
-            (Some(_), None) => {
-                group.tasks.remove(handle);
-            }
-            _ => {}
-        }
+        move_between(&mut group.tasks, handle, old, new, |_| true);
         self.task_on_node(index, handle, old, new);
         move_between(&mut self.unplaced, handle, old, new, is_unplaced);
         move_between(&mut self.gated, handle, old, new, is_gated);
         self.task_addresses(handle, old, new);
+    }
+
+    /// Updates the indexes after a change to a run.
+    pub fn run(&mut self, index: u64, handle: Handle, old: Option<&Run>, new: Option<&Run>) {
+        let Some(run) = old.or(new) else { return };
+        let group = self.group(run.job_id.as_str());
+        group.touched = index;
+        move_between(&mut group.runs, handle, old, new, |_| true);
+        move_between(&mut self.open_runs, handle, old, new, |run| !run.state.has_ended());
+        move_between(&mut self.untold_runs, handle, old, new, |run| run.untold);
     }
 
     fn group(&mut self, service: &str) -> &mut TaskGroup {
@@ -321,7 +338,10 @@ impl Indexes {
     }
 
     /// Updates the indexes after a change to a service.
-    pub fn service(&mut self, index: u64, old: Option<&Service>, new: Option<&Service>) {
+    pub fn service(&mut self, index: u64, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
+        move_between(&mut self.standing, handle, old, new, |service| !job::is_transient(&service.spec));
+        let after =
+            |service: &Service| JobSpec::of(&service.spec).into_iter().flatten().flat_map(|job| job.after);
         self.service_ports(old, new);
         // New addresses are marked first, so that an address which stays in use is never free in between.
         for (service, mark) in [(new, Mark::Use), (old, Mark::Free)] {
@@ -331,14 +351,16 @@ impl Indexes {
         }
         if let Some(old) = old {
             if new.is_none_or(|new| new.spec.name != old.spec.name) {
-                Arc::make_mut(&mut self.service_names).remove(&old.spec.name);
+                self.service_names.remove(&old.spec.name, &old.id);
             }
+            after(old).for_each(|other| self.followers.remove(&other.job, &old.id));
             self.touch_service(index, old.id.as_str());
         }
         if let Some(new) = new {
             if old.is_none_or(|old| new.spec.name != old.spec.name) {
-                Arc::make_mut(&mut self.service_names).insert(new.spec.name.clone(), new.id.clone());
+                self.service_names.insert(&new.spec.name, &new.id);
             }
+            after(new).for_each(|other| self.followers.insert(&other.job, &new.id));
             self.touch_service(index, new.id.as_str());
         }
     }
@@ -455,13 +477,14 @@ impl Indexes {
         }
     }
 
-    fn touch_service(&mut self, index: u64, service: &str) {
+    /// Records that something about a service has changed.
+    pub fn touch_service(&mut self, index: u64, service: &str) {
         self.group(service).touched = index;
     }
 
-    /// Forgets a service's group once neither the service nor any of its tasks exists.
+    /// Forgets a service's group once neither the service nor any of its tasks and runs exists.
     pub fn forget_service(&mut self, service: &str) {
-        if self.by_service.get(service).is_some_and(|group| group.tasks.is_empty()) {
+        if self.by_service.get(service).is_some_and(|group| group.tasks.is_empty() && group.runs.is_empty()) {
             self.by_service.remove(service);
         }
     }

@@ -10,12 +10,15 @@
 //! | [`status`] | the task counts of a service in lists |
 //! | [`scale`] | how many tasks a service needs for what is asked of it |
 //! | [`schedule`] | times by the clock |
+//! | [`job`] | the runs of jobs |
+//! | [`lease`], [`clock`] | when a singleton has certainly stopped; what time it is when clocks differ |
 //! | [`silence`] | whether a silent node is dead |
 //! | [`validate`] | checks of what clients send |
 
 mod allocator;
 pub mod assignment;
 pub mod change;
+pub mod clock;
 pub mod constraint;
 mod draft;
 pub mod edit;
@@ -23,6 +26,8 @@ pub mod find;
 pub mod ids;
 pub mod index;
 pub mod init;
+pub mod job;
+pub mod lease;
 pub mod numbers;
 pub mod object;
 mod orchestrator;

@@ -3,6 +3,7 @@
 use crate::table::Keyed;
 use gantry_model::blank;
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
+use gantry_model::job::{JobRecord, Run, RunId};
 use gantry_model::network::Network;
 use gantry_model::node::Node;
 use gantry_model::secret::{Config, Secret};
@@ -102,6 +103,10 @@ pub enum Object {
     Secret(Box<Secret>),
     /// A config.
     Config(Box<Config>),
+    /// The record of a job.
+    Job(Box<JobRecord>),
+    /// A run of a job.
+    Run(Box<Run>),
 }
 
 impl Object {
@@ -115,6 +120,8 @@ impl Object {
             Self::Network(network) => ObjectRef::Network(network.id()),
             Self::Secret(secret) => ObjectRef::Secret(secret.id.clone()),
             Self::Config(config) => ObjectRef::Config(config.id.clone()),
+            Self::Job(job) => ObjectRef::Job(job.id.clone()),
+            Self::Run(run) => ObjectRef::Run(run.id.clone()),
         }
     }
 
@@ -128,6 +135,8 @@ impl Object {
             Self::Network(network) => network.version,
             Self::Secret(secret) => secret.version,
             Self::Config(config) => config.version,
+            Self::Job(job) => job.version,
+            Self::Run(run) => run.version,
         }
     }
 }
@@ -149,6 +158,10 @@ pub enum ObjectRef {
     Secret(SecretId),
     /// A config.
     Config(ConfigId),
+    /// The record of a job.
+    Job(ServiceId),
+    /// A run of a job.
+    Run(RunId),
 }
 
 impl fmt::Display for ObjectRef {
@@ -161,6 +174,8 @@ impl fmt::Display for ObjectRef {
             Self::Network(id) => write!(f, "network {id}"),
             Self::Secret(id) => write!(f, "secret {id}"),
             Self::Config(id) => write!(f, "config {id}"),
+            Self::Job(id) => write!(f, "job {id}"),
+            Self::Run(id) => write!(f, "run {id}"),
         }
     }
 }
@@ -175,7 +190,7 @@ macro_rules! keyed {
     };
 }
 
-keyed!(Node, Service, Task, Secret, Config);
+keyed!(Node, Service, Task, Secret, Config, JobRecord, Run);
 
 impl Keyed for ClusterNetwork {
     fn key(&self) -> &str {

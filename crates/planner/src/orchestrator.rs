@@ -11,15 +11,21 @@ mod slot;
 mod update;
 
 pub use gate::open_gates;
+pub use global::{Place, place};
 pub use reap::{bury_orphans, reap_attachments, reap_removed_service};
+pub use slot::{Fitness, fitness, is_lost, new_task, wanted};
 
 use crate::constraint::Constraints;
 use crate::draft::Draft;
+use gantry_model::job::is_transient;
 use gantry_model::service::{Service, ServiceMode};
 use std::sync::Arc;
 
 /// Moves the tasks of one service towards its specification.
 pub fn orchestrate(draft: &mut Draft<'_>, service: &Arc<Service>) {
+    if is_transient(&service.spec) {
+        return reap::reap_standing(draft, &service.id);
+    }
     // Validation refuses bad constraints. If there is one nevertheless, no node meets it.
     let Ok(constraints) = Constraints::parse(&service.spec.task_template.placement.constraints) else {
         return;

@@ -5,6 +5,7 @@ use crate::change::Change;
 use crate::draft::Draft;
 use crate::ids::Ids;
 use crate::index::TaskGroup;
+use crate::job;
 use crate::orchestrator::{bury_orphans, open_gates, orchestrate, reap_attachments, reap_removed_service};
 use crate::scheduler::schedule;
 use crate::state::State;
@@ -13,6 +14,9 @@ use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Node;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// A plan with this many edits leaves the remaining jobs to the next one. Midnight must not be a single entry of the log.
+const ENOUGH: usize = 1000;
 
 /// What the leader has to do next.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -29,6 +33,8 @@ pub struct Plan {
 pub struct Planner {
     memory: Option<Memory>,
     rest: Option<Rest>,
+    /// The time of the last plan.
+    last: Option<Timestamp>,
 }
 
 /// The result of a plan without changes, at this index.
@@ -90,6 +96,10 @@ impl Planner {
         if let Some(rest) = self.rest.as_ref().filter(|rest| rest.holds(state, now)) {
             return Plan { changes: Vec::new(), wake_at: rest.wake_at };
         }
+        if self.last.replace(now).is_some_and(|last| last.duration_since(now) > job::CORRECTION) {
+            // The times at which services are looked at again come from a wrong clock.
+            self.memory = None;
+        }
         let mut draft = Draft::new(state, now, ids);
         number_nodes(&mut draft);
         allocate_networks(&mut draft);
@@ -113,6 +123,10 @@ impl Planner {
         let memory = self.memory.get_or_insert_with(|| Memory::of(base));
         for id in due {
             let before = draft.edits();
+            if before >= ENOUGH && job::exists(&draft.state, &id) {
+                memory.unfinished.insert(id);
+                continue;
+            }
             one_service(draft, &id);
             let wake_at = draft.take_wake();
             let idle = draft.edits() == before && draft.blocked(&id).is_none();
@@ -178,6 +192,7 @@ impl Memory {
         });
         if !nodes.is_empty() {
             due.extend(everywhere(state));
+            due.extend(state.open_runs().map(|run| run.job_id.clone()));
         }
         for task in nodes.into_iter().flat_map(|node| state.tasks_of_node(node)) {
             if !task.service_id.is_empty() && !due.contains(&task.service_id) {
@@ -195,13 +210,14 @@ fn all(state: &State) -> BTreeSet<ServiceId> {
 
 /// The services with one task for each node.
 fn everywhere(state: &State) -> impl Iterator<Item = ServiceId> {
-    let services = state.services().iter().filter(|service| service.spec.mode.is_by_node());
+    let services = state.standing_services().filter(|service| service.spec.mode.is_by_node());
     services.map(|service| service.id.clone())
 }
 
 fn one_service(draft: &mut Draft<'_>, id: &ServiceId) {
     let Some(service) = draft.state.service(id).cloned() else {
         reap_removed_service(draft, id);
+        job::forget(draft, id);
         return;
     };
     if let Err(why) = allocate_endpoint(draft, &service) {
@@ -209,6 +225,7 @@ fn one_service(draft: &mut Draft<'_>, id: &ServiceId) {
     }
     if let Some(service) = draft.state.service(id).cloned() {
         orchestrate(draft, &service);
+        job::tend(draft, &service);
     }
 }
 

@@ -4,10 +4,13 @@
 //! remaining nodes, tasks are spread over the values of the preferred labels ([`spread`]). After that the
 //! scheduler prefers nodes with the fewest tasks of the service, and then those with the fewest tasks at all. A task with a
 //! volume goes back to the node of its predecessor, because the volume is there.
+//!
+//! Services come first, then jobs by their priority. A job that finds no room takes that of less urgent ones ([`preempt`]).
 
 mod field;
 mod filter;
 mod order;
+mod preempt;
 mod spread;
 mod tree;
 
@@ -20,9 +23,12 @@ use field::Field;
 use filter::{Failures, Filter, Requirements, Seen};
 use gantry_model::container::Mount;
 use gantry_model::id::{NodeId, ServiceId};
+use gantry_model::job::Work;
 use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::task::{NetworkAttachment, Task, TaskState};
+use preempt::Claims;
 use spread::Picker;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -42,13 +48,26 @@ struct Group {
     free: Vec<Handle>,
 }
 
+impl Group {
+    fn all(&self) -> impl Iterator<Item = Handle> {
+        self.bound.iter().chain(&self.free).copied()
+    }
+
+    /// What the first task does for its job, if it has one.
+    fn work<'d>(&self, draft: &'d Draft<'_>) -> Option<&'d Work> {
+        draft.state.tasks.at(self.all().next()?)?.work.as_deref()
+    }
+}
+
 /// Chooses nodes for all waiting tasks.
 pub fn schedule(draft: &mut Draft<'_>) {
-    let groups = groups(draft);
+    let mut groups: Vec<_> = groups(draft).into_iter().collect();
     if groups.is_empty() {
         return;
     }
     let mut field = Field::new(draft);
+    groups.sort_by_cached_key(|(_, group)| Reverse(group.work(draft).map_or(i32::MAX, |work| work.priority)));
+    let mut claims = Claims::default();
     for ((service, _), group) in groups {
         if service.is_empty() {
             // Each attachment has its own template.
@@ -57,8 +76,14 @@ pub fn schedule(draft: &mut Draft<'_>) {
             }
             continue;
         }
+        let of_job: Vec<Handle> = group.work(draft).map(|_| group.all().collect()).unwrap_or_default();
+        if let Some(why) = of_job.first().and_then(|task| claims.hold_back(draft.state.tasks.at(*task)?)) {
+            of_job.iter().for_each(|task| wait(draft, *task, Waiting::for_node(&why), Vec::new()));
+            continue;
+        }
         place_bound(draft, &mut field, &service, group.bound);
         place_free(draft, &mut field, &service, group.free);
+        claims.make_room(draft, &of_job);
     }
 }
 
@@ -230,7 +255,14 @@ fn homes(draft: &Draft<'_>, service: &ServiceId, task: &Task) -> BTreeMap<u64, N
     let ran = draft.state.tasks_of_service(service).filter(|task| task.running_at.is_some());
     let mut newest: Vec<&Arc<Task>> = ran.collect();
     newest.sort_unstable_by_key(|task| task.running_at);
-    newest.into_iter().map(|task| (task.slot, task.node_id.clone())).collect()
+    // The tasks of a job are gone when they have ended.
+    let runs = draft.state.runs_of(service);
+    let shards = runs.iter().flat_map(|run| (1..).zip(&run.shards));
+    let earlier = shards.filter_map(|(slot, shard)| {
+        let last = shard.attempts.iter().rfind(|attempt| attempt.started_at.is_some())?;
+        Some((slot, last.node_id.clone()))
+    });
+    earlier.chain(newest.into_iter().map(|task| (task.slot, task.node_id.clone()))).collect()
 }
 
 /// Sorts tasks by slot, then by age.

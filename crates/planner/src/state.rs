@@ -4,20 +4,22 @@
 //! A copy is cheap ([`crate::table`]). [`State::apply`] is the only way to change it, and depends only on its
 //! arguments. So every manager that applies the same log has the same state.
 
+mod snapshot;
+
 use crate::change::{Change, Expect, Refusal, Refused};
 use crate::index::{Addresses, Indexes, NodeLoad};
 use crate::numbers::Numbers;
 use crate::object::{ClusterNetwork, ClusterRecord, Object, ObjectRef};
 use crate::subnet::AddressSet;
-use crate::table::{Handle, Keyed, Table};
+use crate::table::{Handle, Table};
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
+use gantry_model::job::{JobRecord, Run, RunId};
 use gantry_model::node::{Node, NodeState};
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::{PortConfig, PublishMode, Service, Version};
 use gantry_model::task::{NetworkAttachment, Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
 use jiff::Timestamp;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
 /// All objects of the cluster, with indexes.
@@ -31,6 +33,8 @@ pub struct State {
     pub(crate) networks: Table<ClusterNetwork>,
     pub(crate) secrets: Table<Secret>,
     pub(crate) configs: Table<Config>,
+    pub(crate) jobs: Table<JobRecord>,
+    pub(crate) runs: Table<Run>,
     pub(crate) indexes: Indexes,
 }
 
@@ -45,6 +49,8 @@ impl PartialEq for State {
             && self.networks == other.networks
             && self.secrets == other.secrets
             && self.configs == other.configs
+            && self.jobs == other.jobs
+            && self.runs == other.runs
     }
 }
 
@@ -71,7 +77,8 @@ impl State {
 
     /// A service by its exact name.
     pub fn service_named(&self, name: &str) -> Option<&Arc<Service>> {
-        self.service(self.indexes.service_names.get(name)?)
+        let alike = self.indexes.service_names.get(name).iter();
+        alike.filter_map(|id| self.service(id)).find(|service| service.spec.name == name)
     }
 
     /// A task.
@@ -114,6 +121,44 @@ impl State {
         &self.services
     }
 
+    /// All services but transient jobs. There may be very many of those, and they have neither ports nor steady tasks.
+    pub fn standing_services(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.services.listed(Some(&self.indexes.standing))
+    }
+
+    /// The records of all jobs.
+    pub fn jobs(&self) -> &Table<JobRecord> {
+        &self.jobs
+    }
+
+    /// The runs of all jobs.
+    pub fn runs(&self) -> &Table<Run> {
+        &self.runs
+    }
+
+    /// A run.
+    pub fn run(&self, id: &RunId) -> Option<&Arc<Run>> {
+        self.runs.get(id.as_str())
+    }
+
+    /// The runs of a job, the oldest first.
+    pub fn runs_of(&self, job: &ServiceId) -> Vec<Arc<Run>> {
+        let handles = self.indexes.by_service.get(job.as_str()).map(|group| &group.runs);
+        let mut runs: Vec<Arc<Run>> = self.runs.listed(handles).cloned().collect();
+        runs.sort_unstable_by_key(|run| run.number);
+        runs
+    }
+
+    /// The runs that have not ended.
+    pub fn open_runs(&self) -> impl Iterator<Item = &Arc<Run>> {
+        self.runs.listed(Some(&self.indexes.open_runs))
+    }
+
+    /// The runs about which a web hook has yet to be told.
+    pub fn untold_runs(&self) -> impl Iterator<Item = &Arc<Run>> {
+        self.runs.listed(Some(&self.indexes.untold_runs))
+    }
+
     /// All tasks, including attachments.
     pub fn tasks(&self) -> &Table<Task> {
         &self.tasks
@@ -134,8 +179,13 @@ impl State {
         &self.configs
     }
 
-    /// The tasks of a service, in arbitrary order.
+    /// The tasks of a service that have a container of their own, in arbitrary order.
     pub fn tasks_of_service(&self, id: &ServiceId) -> impl Iterator<Item = &Arc<Task>> {
+        self.tasks_and_calls(id).filter(|task| task.call().is_none())
+    }
+
+    /// The same, and those that call the containers of a resident job.
+    pub fn tasks_and_calls(&self, id: &ServiceId) -> impl Iterator<Item = &Arc<Task>> {
         self.listed(self.indexes.by_service.get(id.as_str()).map(|group| &group.tasks))
     }
 
@@ -151,7 +201,7 @@ impl State {
 
     /// The tasks of a set of handles.
     pub(crate) fn listed<'s>(&'s self, handles: Option<&'s Numbers>) -> impl Iterator<Item = &'s Arc<Task>> {
-        handles.into_iter().flat_map(Numbers::iter).filter_map(move |handle| self.tasks.at(handle))
+        self.tasks.listed(handles)
     }
 
     /// The tasks that wait for a node.
@@ -215,6 +265,8 @@ impl State {
             ObjectRef::Network(id) => self.network(id).map(|network| network.version),
             ObjectRef::Secret(id) => self.secret(id).map(|secret| secret.version),
             ObjectRef::Config(id) => self.config(id).map(|config| config.version),
+            ObjectRef::Job(id) => self.jobs.get(id.as_str()).map(|job| job.version),
+            ObjectRef::Run(id) => self.run(id).map(|run| run.version),
         }
     }
 
@@ -231,8 +283,8 @@ impl State {
     fn check_name(&self, object: &Object) -> Result<(), Refusal> {
         let (kind, name, taken) = match object {
             Object::Service(new) => {
-                let holder = self.indexes.service_names.get(&new.spec.name);
-                ("service", &new.spec.name, holder.is_some_and(|id| *id != new.id))
+                let holder = self.service_named(&new.spec.name);
+                ("service", &new.spec.name, holder.is_some_and(|other| other.id != new.id))
             }
             Object::Network(new) => {
                 let name = &new.network.spec.name;
@@ -249,7 +301,9 @@ impl State {
                     self.configs.iter().any(|other| other.spec.name == new.spec.name && other.id != new.id);
                 ("config", &new.spec.name, taken)
             }
-            Object::Cluster(_) | Object::Node(_) | Object::Task(_) => return Ok(()),
+            Object::Cluster(_) | Object::Node(_) | Object::Task(_) | Object::Job(_) | Object::Run(_) => {
+                return Ok(());
+            }
         };
         if taken { Err(Refusal::NameConflict { kind: kind.to_owned(), name: name.clone() }) } else { Ok(()) }
     }
@@ -337,6 +391,8 @@ impl State {
             Object::Config(config) => {
                 moment.mark(&mut config.version, &mut config.created_at, &mut config.updated_at)
             }
+            Object::Job(job) => job.version = Version { index: moment.index },
+            Object::Run(run) => run.version = Version { index: moment.index },
         }
         self.insert(moment.index, object);
     }
@@ -366,8 +422,8 @@ impl State {
             }
             Object::Service(service) => {
                 let service = Arc::new(*service);
-                let old = self.services.insert(Arc::clone(&service));
-                self.indexes.service(index, old.as_deref(), Some(&service));
+                let (handle, old) = self.services.put(Arc::clone(&service));
+                self.indexes.service(index, handle, old.as_deref(), Some(&service));
             }
             Object::Task(task) => self.put_task(index, *task),
             Object::Network(network) => {
@@ -382,6 +438,15 @@ impl State {
             Object::Config(config) => {
                 self.indexes.data_touched = index;
                 self.configs.insert(Arc::new(*config));
+            }
+            Object::Job(job) => {
+                self.indexes.touch_service(index, job.id.as_str());
+                self.jobs.insert(Arc::new(*job));
+            }
+            Object::Run(run) => {
+                let run = Arc::new(*run);
+                let (handle, old) = self.runs.put(Arc::clone(&run));
+                self.indexes.run(index, handle, old.as_deref(), Some(&run));
             }
         }
     }
@@ -424,18 +489,16 @@ impl State {
                 self.indexes.node(index, id, None);
             }
             ObjectRef::Service(id) => {
-                let old = self.services.remove(id.as_str());
-                self.indexes.service(index, old.as_deref(), None);
-                self.indexes.forget_service(id.as_str());
+                if let Some((handle, old)) = self.services.take(id.as_str()) {
+                    self.indexes.service(index, handle, Some(&old), None);
+                }
+                self.delete(index, &ObjectRef::Job(id.clone()));
             }
             ObjectRef::Task(id) => {
-                let handle = self.tasks.handle(id.as_str());
-                if let Some((handle, old)) = handle.and_then(|at| Some((at, self.tasks.remove_at(at)?))) {
+                if let Some((handle, old)) = self.tasks.take(id.as_str()) {
                     self.indexes.task(index, handle, Some(&old), None);
                     self.indexes.forget_node(&old.node_id, self.nodes.contains(old.node_id.as_str()));
-                    if !self.services.contains(old.service_id.as_str()) {
-                        self.indexes.forget_service(old.service_id.as_str());
-                    }
+                    self.forget_if_gone(&old.service_id);
                 }
             }
             ObjectRef::Network(id) => {
@@ -450,6 +513,22 @@ impl State {
                 self.indexes.data_touched = index;
                 self.configs.remove(id.as_str());
             }
+            ObjectRef::Job(id) => {
+                self.jobs.remove(id.as_str());
+                self.forget_if_gone(id);
+            }
+            ObjectRef::Run(id) => {
+                if let Some((handle, old)) = self.runs.take(id.as_str()) {
+                    self.indexes.run(index, handle, Some(&old), None);
+                    self.forget_if_gone(&old.job_id);
+                }
+            }
+        }
+    }
+
+    fn forget_if_gone(&mut self, service: &ServiceId) {
+        if !self.services.contains(service.as_str()) {
+            self.indexes.forget_service(service.as_str());
         }
     }
 
@@ -528,81 +607,5 @@ impl Moment {
         *version = Version { index: self.index };
         *updated = Some(self.now);
         created.get_or_insert(self.now);
-    }
-}
-
-/// The form of the state in a snapshot: the sorted objects, without the indexes.
-#[derive(Serialize)]
-struct Outgoing<'s> {
-    index: u64,
-    cluster: Option<&'s ClusterRecord>,
-    nodes: Vec<&'s Node>,
-    services: Vec<&'s Service>,
-    tasks: Vec<&'s Task>,
-    networks: Vec<&'s ClusterNetwork>,
-    secrets: Vec<&'s Secret>,
-    configs: Vec<&'s Config>,
-}
-
-#[derive(Deserialize)]
-struct Incoming {
-    index: u64,
-    cluster: Option<ClusterRecord>,
-    nodes: Vec<Node>,
-    services: Vec<Service>,
-    tasks: Vec<Task>,
-    networks: Vec<ClusterNetwork>,
-    secrets: Vec<Secret>,
-    configs: Vec<Config>,
-}
-
-fn listed<T: Keyed>(table: &Table<T>) -> Vec<&T> {
-    table.sorted().into_iter().map(Arc::as_ref).collect()
-}
-
-impl Serialize for State {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        Outgoing {
-            index: self.index,
-            cluster: self.cluster.as_deref(),
-            nodes: listed(&self.nodes),
-            services: listed(&self.services),
-            tasks: listed(&self.tasks),
-            networks: listed(&self.networks),
-            secrets: listed(&self.secrets),
-            configs: listed(&self.configs),
-        }
-        .serialize(to)
-    }
-}
-
-impl<'de> Deserialize<'de> for State {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let read = Incoming::deserialize(from)?;
-        let mut state = State {
-            index: read.index,
-            cluster: read.cluster.map(Arc::new),
-            secrets: read.secrets.into_iter().collect(),
-            configs: read.configs.into_iter().collect(),
-            ..State::default()
-        };
-        state.indexes.data_touched = read.index;
-        for node in read.nodes {
-            state.insert(read.index, Object::Node(Box::new(node)));
-        }
-        state.indexes.nodes_touched = read.index;
-        for network in read.networks {
-            state.indexes.network(read.index, None, Some(&network));
-            state.networks.insert(Arc::new(network));
-        }
-        for service in read.services {
-            state.indexes.service(read.index, None, Some(&service));
-            state.services.insert(Arc::new(service));
-        }
-        for mut task in read.tasks {
-            state.share_template(&mut task);
-            state.put_task(read.index, task);
-        }
-        Ok(state)
     }
 }

@@ -129,6 +129,17 @@ impl<T: Keyed> Table<T> {
         self.objects.get(handle)
     }
 
+    /// The objects of a set of handles.
+    pub(crate) fn listed<'t>(&'t self, handles: Option<&'t Numbers>) -> impl Iterator<Item = &'t Arc<T>> {
+        handles.into_iter().flat_map(Numbers::iter).filter_map(|handle| self.at(handle))
+    }
+
+    /// Removes an object, and returns it with the handle that it had.
+    pub(crate) fn take(&mut self, key: &str) -> Option<(Handle, Arc<T>)> {
+        let handle = self.handle(key)?;
+        Some((handle, self.remove_at(handle)?))
+    }
+
     /// The object of a handle, for changes. Its key must stay the same.
     pub(crate) fn at_mut(&mut self, handle: Handle) -> Option<&mut Arc<T>> {
         self.objects.get_mut(handle)

@@ -4,6 +4,7 @@
 //! [`crate::edit`].
 
 mod data;
+mod job;
 mod network;
 mod node;
 mod refusal;
@@ -11,6 +12,7 @@ mod service;
 mod swarm;
 
 pub use data::{config_remove, config_spec, secret_remove, secret_spec};
+pub use job::job_times;
 pub use network::{network_remove, network_spec};
 pub use node::{node_remove, node_update};
 pub(crate) use refusal::name_conflict;

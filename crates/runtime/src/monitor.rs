@@ -1,6 +1,6 @@
 //! The monitor: the process that stays with one container or one exec, and what the engine shares with it.
 //!
-//! `config`, `report` and `frame` are the contract with the engine. The rest is the monitor itself.
+//! `config`, `report`, `frame` and `lease` are the contract with the engine. The rest is the monitor itself.
 
 mod clients;
 pub mod config;
@@ -8,6 +8,7 @@ mod external;
 pub mod followers;
 pub mod frame;
 mod json_file;
+pub mod lease;
 pub mod report;
 mod serve;
 mod stdio;

@@ -15,6 +15,7 @@ pub fn spec(config: ContainerConfig, host: HostConfig, read_only: ReadOnlyDepth)
     let link = |text: &String| text.parse::<Link>().map_err(|error| invalid(error.to_string()));
     let disabled = config.network_disabled == Some(true);
     Ok(Spec {
+        leased: false,
         image: config.image.clone(),
         hostname: config.hostname.clone(),
         domainname: config.domainname.clone(),

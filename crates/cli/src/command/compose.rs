@@ -23,7 +23,7 @@ mod one;
 mod output;
 mod package;
 mod preview;
-mod project;
+pub(crate) mod project;
 mod provider;
 mod ps;
 mod publish;

@@ -59,6 +59,8 @@ pub enum Kind {
     Node,
     /// Service of the cluster.
     Service,
+    /// Service that is a job.
+    Job,
     /// Task of the cluster.
     Task,
     /// Secret of the cluster.
@@ -68,7 +70,7 @@ pub enum Kind {
 }
 
 /// In the order in which Docker looks a name up.
-const KINDS: [(Kind, &str); 9] = [
+const KINDS: [(Kind, &str); 10] = [
     (Kind::Container, "container"),
     (Kind::Image, "image"),
     (Kind::Network, "network"),
@@ -78,6 +80,7 @@ const KINDS: [(Kind, &str); 9] = [
     (Kind::Node, "node"),
     (Kind::Secret, "secret"),
     (Kind::Config, "config"),
+    (Kind::Job, "job"),
 ];
 
 /// One object.
@@ -96,6 +99,7 @@ pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) ->
         }
         Kind::Node => Call::get(format!("/nodes/{}", segment(name))),
         Kind::Service => Call::get(format!("/services/{}", segment(name))),
+        Kind::Job => Call::get(super::job::path(name, "")),
         Kind::Task => Call::get(format!("/tasks/{}", segment(name))),
         Kind::Secret => Call::get(format!("/secrets/{}", segment(name))),
         Kind::Config => Call::get(format!("/configs/{}", segment(name))),

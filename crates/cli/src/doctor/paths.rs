@@ -51,7 +51,7 @@ impl Daemon {
         let warnings = info["Warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
         found.extend(warnings.map(warning));
         found.extend(self.cluster(info));
-        found.extend(self.alerts.iter().filter_map(front));
+        found.extend(self.alerts.iter().filter_map(of_alert));
         found
     }
 
@@ -73,13 +73,17 @@ impl Daemon {
     }
 }
 
-/// An alert about the front door.
-fn front(alert: &Value) -> Option<Finding> {
+/// An alert about the front door, jobs or clocks.
+fn of_alert(alert: &Value) -> Option<Finding> {
     let (what, remedy) = (text(&alert["Summary"]), text(&alert["Advice"]));
     match alert["Rule"].as_str()? {
         "FrontDoorClosed" => {
             Some(Finding::fail("front door", what, "nobody reaches services by name here", &remedy))
         }
+        "JobFails" => Some(Finding::fail("job", what, "its work is not done", &remedy)),
+        "JobStuck" | "JobLate" => Some(Finding::warn("job", what, "its work is not done in time", &remedy)),
+        "JobTraceFails" => Some(Finding::warn("trace of jobs", what, "events are missing there", &remedy)),
+        "ClockOff" => Some(Finding::warn("clock", what, "certificates may not be accepted there", &remedy)),
         "CertificateRefused" => {
             let cost = "browsers warn of the host, unless an old certificate is still good";
             Some(Finding::warn("front door certificate", what, cost, &remedy))
@@ -165,13 +169,13 @@ mod tests {
     #[test]
     fn what_is_wrong_at_the_front_door_is_a_finding() {
         let alert = |rule: &str| json!({"Rule": rule, "Summary": "It is so.", "Advice": "Do this"});
-        let found = front(&alert("CertificateRefused")).expect("a finding");
+        let found = of_alert(&alert("CertificateRefused")).expect("a finding");
         assert_eq!(
             (found.verdict, found.what.as_str(), found.remedy.as_str()),
             (Verdict::Warn, "It is so.", "Do this")
         );
-        assert_eq!(front(&alert("FrontDoorClosed")).map(|found| found.verdict), Some(Verdict::Fail));
-        assert!(front(&alert("DiskFull")).is_none());
+        assert_eq!(of_alert(&alert("FrontDoorClosed")).map(|found| found.verdict), Some(Verdict::Fail));
+        assert!(of_alert(&alert("DiskFull")).is_none());
     }
 
     #[test]

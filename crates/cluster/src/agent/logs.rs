@@ -1,14 +1,17 @@
-//! Sends the logs of this node's tasks to the leader on request.
+//! Sends the logs of this node's tasks to the leader on request, and removes those of runs that have left the history.
 
 use super::Agent;
+use crate::error::{Error, Result};
 use crate::executor::LogMessage;
 use crate::manager::logs::LogOrder;
-use crate::proto::LogPart;
 use crate::proto::dispatcher_client::DispatcherClient;
+use crate::proto::{LogPart, Payload};
 use futures_util::StreamExt;
 use futures_util::stream::{SelectAll, Stream};
+use gantry_model::job::RunId;
 use gantry_model::task::Task;
 use std::pin::Pin;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -17,6 +20,11 @@ use tonic::transport::Channel;
 const GROUP: usize = 64;
 /// Parts that may wait for a slow reader.
 const BACKLOG: usize = 8;
+/// The shortest time between two sweeps. After a long sweep, the pause is `IDLE` times as long as that.
+const SWEEP: Duration = Duration::from_secs(10);
+const IDLE: u32 = 200;
+/// So many runs are asked about in one call.
+const RUNS: usize = 10_000;
 
 type Messages = Pin<Box<dyn Stream<Item = LogMessage> + Send>>;
 
@@ -81,4 +89,35 @@ async fn read(agent: &Agent, task: &Task, order: &LogOrder) -> Messages {
         };
         std::future::ready(message)
     }))
+}
+
+/// Removes the logs of past runs until the agent stops. The managers alone know the history.
+pub async fn sweep(agent: Agent) {
+    let executor = &agent.shared.config.executor;
+    let sweeps = async {
+        let mut pause = SWEEP;
+        loop {
+            tokio::time::sleep(pause).await;
+            let begun = Instant::now();
+            let logged = executor.logged_runs().await;
+            pause = SWEEP.max(begun.elapsed() * IDLE);
+            for runs in logged.chunks(RUNS) {
+                match past(&agent, runs).await {
+                    Ok(runs) => executor.forget_runs(runs).await,
+                    Err(error) => tracing::debug!(%error, "the logs of past runs stay for now"),
+                }
+            }
+        }
+    };
+    agent.shared.stop.run_until_cancelled(sweeps).await;
+}
+
+async fn past(agent: &Agent, runs: &[RunId]) -> Result<Vec<RunId>> {
+    let data = serde_json::to_vec(runs).map_err(|e| Error::trouble("ask for past runs", &e))?;
+    let asked = agent.calls().call(|channel| {
+        let data = data.clone();
+        async move { DispatcherClient::new(channel).past_runs(Payload { data }).await }
+    });
+    let reply = tokio::time::timeout(SWEEP, asked).await.map_err(|_| Error::no_leader())??;
+    serde_json::from_slice(&reply.get_ref().data).map_err(|e| Error::trouble("read the leader's answer", &e))
 }

@@ -1,5 +1,6 @@
 //! A runner drives one task through its life. It only moves forward; the diagram is in [`crate::executor`].
 
+use super::lease::Lease;
 use super::reports::Reports;
 use crate::executor::{Adopted, TaskController, TaskError, TaskExit};
 use gantry_model::id::TaskId;
@@ -55,10 +56,11 @@ impl Runner {
         controller: Arc<dyn TaskController>,
         reports: Arc<Reports>,
         everywhere: Everywhere,
+        lease: Lease,
         goal: Goal,
     ) -> Self {
         let (sender, wish) = watch::channel(Wish { goal, index: 0 });
-        let handle = tokio::spawn(Driver { task, controller, reports, everywhere, wish }.run());
+        let handle = tokio::spawn(Driver { task, controller, reports, everywhere, lease, wish }.run());
         Self { wish: sender, handle }
     }
 
@@ -84,6 +86,7 @@ struct Driver {
     controller: Arc<dyn TaskController>,
     reports: Arc<Reports>,
     everywhere: Everywhere,
+    lease: Lease,
     wish: watch::Receiver<Wish>,
 }
 
@@ -140,6 +143,10 @@ impl Driver {
         if found != Adopted::Exited {
             self.report(id, TaskState::Ready, "prepared").await;
             self.reached(Goal::Run).await;
+            if self.task.spec.singleton && found != Adopted::Running {
+                let lease = self.lease.clone();
+                self.unless_told(lease.held()).await;
+            }
             if self.told() {
                 return End::Told;
             }
@@ -178,6 +185,9 @@ impl Driver {
                 container.get_or_insert_with(TaskContainerStatus::default).exit_code = code;
                 (TaskState::Failed, "started", format!("task: non-zero exit ({code})"))
             }
+            End::Failed(_, error) if self.controller.was_interrupted() => {
+                (TaskState::Shutdown, "interrupted", error.0)
+            }
             End::Failed(state @ TaskState::Rejected, error) => (state, "preparing", error.0),
             End::Failed(state, error) => (state, "started", error.0),
         };
@@ -196,10 +206,14 @@ impl Driver {
     /// Whether requests may be on their way to the task.
     fn serves(&self, id: &TaskId) -> bool {
         let running = self.reports.get(id).is_some_and(|status| status.state == TaskState::Running);
-        running && !self.task.networks_attachments.is_empty()
+        running && self.task.work.is_none() && !self.task.networks_attachments.is_empty()
     }
 
     async fn report(&self, id: &TaskId, state: TaskState, message: &str) {
+        // Each report is an entry of the managers' log. Nobody waits for the first steps of a million runs a day.
+        if self.task.work.is_some() && state < TaskState::Running {
+            return;
+        }
         let container_status =
             if state >= TaskState::Ready { self.controller.container().await } else { None };
         let mut ports = if state == TaskState::Running { self.task.host_ports.clone() } else { Vec::new() };
@@ -309,8 +323,14 @@ mod tests {
             Task { id: TaskId::from_random([1; 17]), networks_attachments: networks, ..Task::default() };
         let (id, controller) = (task.id.clone(), Arc::new(Stoppable::default()));
         let reports = Arc::new(Reports::new(Default::default()));
-        let runner =
-            Runner::start(task, controller.clone(), Arc::clone(&reports), Everywhere(settled), Goal::Run);
+        let runner = Runner::start(
+            task,
+            controller.clone(),
+            Arc::clone(&reports),
+            Everywhere(settled),
+            Lease::default(),
+            Goal::Run,
+        );
         let state = |wanted| reports.get(&id).is_some_and(|status| status.state == wanted);
         while !state(TaskState::Running) {
             tokio::task::yield_now().await;
@@ -336,8 +356,14 @@ mod tests {
         let controller = Arc::new(Stoppable { exit: Some(TaskExit { code: 1 }), ..Stoppable::default() });
         let reports = Arc::new(Reports::new(Default::default()));
         let settled = watch::channel(0).1;
-        let runner =
-            Runner::start(task, controller.clone(), Arc::clone(&reports), Everywhere(settled), Goal::Run);
+        let runner = Runner::start(
+            task,
+            controller.clone(),
+            Arc::clone(&reports),
+            Everywhere(settled),
+            Lease::default(),
+            Goal::Run,
+        );
         while reports.get(&id).is_none_or(|status| status.state != TaskState::Failed) {
             tokio::task::yield_now().await;
         }

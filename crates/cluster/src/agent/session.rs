@@ -1,7 +1,7 @@
 //! The agent's connection to the leader: one stream of assignments, with heartbeats and reports. If it
 //! breaks, the agent tries to open a new one, for ever.
 
-use super::{Agent, Link, Received, logs, tunnel};
+use super::{Agent, Link, Received, lease, logs, tunnel};
 use crate::config::RemoteManager;
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::next_waiting;
@@ -111,7 +111,7 @@ async fn session(agent: &Agent) -> Result<()> {
         .map_err(|_| Error::unavailable("the leader sends no orders"))?
         .map_err(|s| error_of(&s).0)?
         .ok_or_else(|| Error::unavailable("the leader ended the session"))?;
-    let session = first.session_id.clone();
+    let (session, opened_at) = (first.session_id.clone(), first.index);
     let (period, periods) = watch::channel(Duration::from_millis(first.heartbeat_millis.max(50)));
     take(agent, &channel, first, &period);
     agent.shared.link.send_replace(Link::Up);
@@ -119,7 +119,7 @@ async fn session(agent: &Agent) -> Result<()> {
     // The session ends as soon as one of these does.
     tokio::select! {
         ended = listen(agent, &channel, &mut stream, &period) => ended,
-        ended = beat(agent, channel.clone(), session.clone(), periods) => ended,
+        ended = beat(agent, channel.clone(), session.clone(), opened_at, periods) => ended,
         ended = report(agent, channel.clone(), session) => ended,
         () = changed(agent, &described) => Err(Error::unavailable("the node has changed, and is described anew")),
     }
@@ -202,6 +202,7 @@ async fn beat(
     agent: &Agent,
     channel: Channel,
     session: String,
+    opened_at: u64,
     mut period: watch::Receiver<Duration>,
 ) -> Result<()> {
     let mut client = DispatcherClient::new(channel);
@@ -223,6 +224,7 @@ async fn beat(
             },
             () = silence_changes(agent, &told) => *period.borrow(),
             () = next_waiting(&mut waiting) => *period.borrow(),
+            () = renewal(agent, last) => lease::RENEWAL,
         };
         last = Instant::now();
         told = agent.shared.config.executor.silent_nodes();
@@ -235,13 +237,34 @@ async fn beat(
         let applied = *networked.borrow_and_update();
         let loads = serde_json::to_vec(&agent.shared.config.executor.loads().await)
             .map_err(|e| Error::trouble("report the requests at this node", &e))?;
-        let request = HeartbeatRequest { session_id: session.clone(), paths, silent, applied, loads };
+        let clock = jiff::Timestamp::now().as_millisecond();
+        let request = HeartbeatRequest { session_id: session.clone(), paths, silent, applied, loads, clock };
+        // An assignment from before this session may have singletons that run elsewhere by now.
+        let wants_lease = has_singletons(agent) && *agent.shared.followed.borrow() >= opened_at;
+        let now = if wants_lease { now.min(lease::RENEWAL) } else { now };
         let heartbeat = client.heartbeat(request);
         match tokio::time::timeout(now.max(Duration::from_secs(1)) * 2, heartbeat).await {
+            Ok(Ok(reply)) if wants_lease => {
+                let until = last + Duration::from_millis(reply.get_ref().lease_millis);
+                agent.shared.lease.extend(until, &*agent.shared.config.executor);
+            }
             Ok(Ok(_)) => {}
             Ok(Err(status)) => return Err(error_of(&status).0),
             Err(_) => return Err(Error::unavailable("the leader does not answer heartbeats")),
         }
+    }
+}
+
+fn has_singletons(agent: &Agent) -> bool {
+    let orders = agent.shared.orders.borrow();
+    orders.iter().flat_map(|received| &received.orders.assignment.tasks).any(|task| task.spec.singleton)
+}
+
+/// Waits until the lease has to be extended.
+async fn renewal(agent: &Agent, last: Instant) {
+    tokio::time::sleep_until((last + lease::RENEWAL).into()).await;
+    while !has_singletons(agent) {
+        tokio::time::sleep(lease::RENEWAL).await;
     }
 }
 

@@ -47,6 +47,7 @@ pub async fn run(agent: Agent) {
 /// Removes all of the cluster's tasks and networks from this node.
 pub async fn clear(config: &AgentConfig) {
     config.executor.retain(&[]).await;
+    config.executor.forget_runs(config.executor.logged_runs().await).await;
     config.executor.learn_networks(&[]).await;
     config.executor.learn_front(FrontDoor::default()).await;
     let nothing = OverlayState {
@@ -82,12 +83,12 @@ impl Worker {
             self.agent.shared.config.executor.learn_front(front).await;
         }
         self.before = Some(Arc::clone(received));
-        self.agent.shared.followed.send_replace(received.index);
         let listed: BTreeSet<TaskId> = orders.tasks().collect();
         self.remove(&listed);
         for task in &orders.assignment.tasks {
             self.task(task, received);
         }
+        self.agent.shared.followed.send_replace(received.index);
         self.agent.shared.applied.send_replace(listed);
     }
 
@@ -133,7 +134,14 @@ impl Worker {
         let controller = self.agent.shared.config.executor.controller(context, images);
         let reports = self.agent.shared.reports.clone();
         let everywhere = Everywhere(self.agent.shared.settled.subscribe());
-        let runner = Runner::start(task.clone(), controller, reports, everywhere, goal);
+        let runner = Runner::start(
+            task.clone(),
+            controller,
+            reports,
+            everywhere,
+            self.agent.shared.lease.clone(),
+            goal,
+        );
         self.runners.insert(task.id.clone(), runner);
     }
 

@@ -7,6 +7,7 @@ use crate::error::{Error, Result};
 use crate::executor::{LogMessages, LogOptions};
 use crate::manager::Manager;
 use crate::manager::logs::LogRequest;
+use gantry_model::job::RunId;
 use gantry_model::network::Network;
 use gantry_model::node::{ManagerStatus, Node, Reachability};
 use gantry_model::secret::{Config, Secret};
@@ -132,6 +133,16 @@ impl Cluster {
         manager
             .logs(LogRequest { services: vec![service.id.clone()], options, ..LogRequest::default() })
             .await
+    }
+
+    /// The output of a run, or of its shards with these names. If it is followed, it ends with the run.
+    pub async fn run_logs(
+        &self,
+        run: RunId,
+        shards: Vec<String>,
+        options: LogOptions,
+    ) -> Result<LogMessages> {
+        self.manager()?.logs(LogRequest { run: Some(run), shards, options, ..LogRequest::default() }).await
     }
 
     /// The output of a task, whichever node it is on.

@@ -5,6 +5,7 @@ use crate::config::Rotate;
 use crate::control::request::{AttachRequest, Attachment, RegistryAuthFrom, Reply, Request, Rollback};
 use crate::error::{Error, Result};
 use gantry_model::id::{ConfigId, NetworkId, SecretId, ServiceId, TaskId};
+use gantry_model::job::{JobAction, RunId};
 use gantry_model::network::NetworkSpec;
 use gantry_model::node::NodeSpec;
 use gantry_model::secret::DataSpec;
@@ -70,6 +71,14 @@ impl Cluster {
     pub async fn remove_service(&self, reference: &str) -> Result<()> {
         let id = find::service(self.state().await?.as_ref(), reference)?.id.clone();
         self.write(Request::RemoveService { id }).await.map(drop)
+    }
+
+    /// Asks something of a job. Returns the runs that this makes or stops.
+    pub async fn ask_job(&self, reference: &str, action: JobAction) -> Result<Vec<RunId>> {
+        match self.write(Request::Job { name: reference.to_owned(), action }).await? {
+            Reply::Runs(runs) => Ok(runs),
+            _ => Err(unexpected()),
+        }
     }
 
     /// Changes the specification of a node: labels, availability, role.

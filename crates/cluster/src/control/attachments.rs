@@ -37,7 +37,7 @@ pub async fn attach(manager: &Manager, request: AttachRequest) -> Result<Reply> 
                 .cloned()
                 .collect(),
         };
-        let task = edit::attachment(fresh.clone(), request.node.clone(), wanted, jiff::Timestamp::now());
+        let task = edit::attachment(fresh.clone(), request.node.clone(), wanted, manager.store.now());
         Ok((vec![Change::create(Object::Task(Box::new(task)))], (fresh.clone(), network)))
     })
     .await?;

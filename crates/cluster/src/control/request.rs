@@ -4,6 +4,7 @@
 use crate::config::Rotate;
 use crate::error::Error;
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
+use gantry_model::job::{JobAction, RunId};
 use gantry_model::network::NetworkSpec;
 use gantry_model::node::NodeSpec;
 use gantry_model::secret::DataSpec;
@@ -38,6 +39,10 @@ pub enum Request {
     },
     RemoveService {
         id: ServiceId,
+    },
+    Job {
+        name: String,
+        action: JobAction,
     },
     UpdateNode {
         id: NodeId,
@@ -151,6 +156,7 @@ pub struct Attachment {
 pub enum Reply {
     Done,
     Service { id: ServiceId, warnings: Vec<String> },
+    Runs(Vec<RunId>),
     Network(NetworkId),
     Secret(SecretId),
     Config(ConfigId),

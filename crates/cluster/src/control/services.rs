@@ -1,19 +1,20 @@
-//! Writes of services: create, update, roll back, remove.
+//! Writes of services: create, update, roll back, remove, and requests to jobs.
 
 use super::request::{RegistryAuthFrom, Reply, Rollback};
 use super::{commit, random};
 use crate::error::Result;
 use crate::manager::Manager;
 use gantry_model::id::ServiceId;
+use gantry_model::job::JobAction;
 use gantry_model::service::{Service, ServiceSpec, Version};
-use gantry_planner::{Change, Object, ObjectRef, edit, find, validate};
-use jiff::Timestamp;
+use gantry_planner::{Change, Object, ObjectRef, edit, find, job, validate};
 
 /// Creates a service.
 pub async fn create(manager: &Manager, spec: ServiceSpec, trace: String) -> Result<Reply> {
     let id = ServiceId::from_random(random()?);
     commit(manager, |state| {
         let spec = validate::service_spec(state, spec.clone(), None)?;
+        validate::job_times(&spec, None, manager.store.now())?;
         let reply = Reply::Service { id: id.clone(), warnings: validate::service_warnings(state, &spec) };
         let service = Service { trace: trace.clone(), ..edit::service_created(id.clone(), spec) };
         Ok((vec![Change::create(Object::Service(Box::new(service)))], reply))
@@ -33,7 +34,7 @@ pub async fn update(
 ) -> Result<Reply> {
     commit(manager, |state| {
         let service = find::service(state, id.as_str())?;
-        let now = Timestamp::now();
+        let now = manager.store.now();
         let mut updated = match rollback {
             Rollback::Previous => {
                 let back = edit::service_rolled_back(&service, version, now)?;
@@ -42,6 +43,7 @@ pub async fn update(
             }
             Rollback::No => {
                 let mut spec = validate::service_spec(state, spec.clone(), Some(&service))?;
+                validate::job_times(&spec, Some(&service), now)?;
                 inherit_auth(&mut spec, &service, auth);
                 edit::service_updated(&service, version, spec, now)?
             }
@@ -76,4 +78,9 @@ pub async fn remove(manager: &Manager, id: &ServiceId) -> Result<Reply> {
         Ok((vec![Change::delete(ObjectRef::Service(service.id.clone()))], Reply::Done))
     })
     .await
+}
+
+/// Starts, stops, pauses or resumes a job.
+pub async fn act(manager: &Manager, name: &str, action: JobAction) -> Result<Reply> {
+    commit(manager, |state| Ok(job::act(state, name, action, manager.store.now())?)).await.map(Reply::Runs)
 }

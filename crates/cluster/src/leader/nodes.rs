@@ -1,10 +1,12 @@
-//! Marks nodes as down if their heartbeats fail, or at once if most other nodes say that they are dead.
+//! Marks nodes as down if their heartbeats fail, or at once if most other nodes say that they are dead. Fences those
+//! whose lease has run out, and records clocks that are off.
 
 use super::Term;
+use crate::config::LEASE;
 use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeState};
-use gantry_planner::State;
 use gantry_planner::silence::{Evidence, dead_nodes};
+use gantry_planner::{Change, Object, State, clock, lease};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -14,6 +16,8 @@ const MISSED: u32 = 3;
 const LOOK: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(250));
 /// A node that spoke to the leader within this time is not dead, whatever others say.
 const SPOKE: Duration = Duration::from_secs(2);
+/// The time that a node has to kill its singletons when its lease has run out.
+const KILLING: Duration = Duration::from_secs(1);
 
 pub async fn run(term: Term) {
     let mut suspects = BTreeSet::new();
@@ -36,6 +40,46 @@ pub async fn run(term: Term) {
                 check_heartbeat(&term, node, limit).await;
             }
         }
+        for id in lease::silent(&state) {
+            fence(&term, &state, id).await;
+        }
+        record_clocks(&term, &state).await;
+    }
+}
+
+/// Gives up the singletons of a silent node once they have certainly ended.
+async fn fence(term: &Term, state: &State, id: &NodeId) {
+    let manager = &term.manager;
+    // The leader before this one gave out leases until it noticed that it had no majority.
+    let inherited = term.since + manager.timing.election * 2;
+    let has_run_out =
+        || manager.hub.last_lease(id).unwrap_or(inherited).max(inherited).elapsed() > LEASE + KILLING;
+    let changes = if has_run_out() { lease::fence(state, id, manager.store.now()) } else { Vec::new() };
+    if changes.is_empty() {
+        return;
+    }
+    // Without a session it gets no lease, and a new session changes the node in the store first.
+    manager.hub.dismiss(id);
+    if has_run_out() && manager.store.propose(changes).await.is_ok() {
+        tracing::warn!(node = %id, "the lease of a node has run out; its singletons start elsewhere");
+    }
+}
+
+/// Writes down how far each clock is off, for the next leader and for people.
+async fn record_clocks(term: &Term, state: &State) {
+    let store = &term.manager.store;
+    let offset = store.clock_offset();
+    let changed = state.nodes().iter().filter_map(|node| {
+        let ahead = if node.id == *store.id() { 0 } else { store.clocks().ahead(&node.id)? };
+        let clock_skew = clock::noticeable(ahead - offset);
+        let is_news = (ahead - offset - node.clock_skew).abs() >= clock::TOLERANCE;
+        is_news.then(|| Change::replace(Object::Node(Box::new(Node { clock_skew, ..Node::clone(node) }))))
+    });
+    let changes: Vec<Change> = changed.collect();
+    if !changes.is_empty()
+        && let Err(error) = store.propose(changes).await
+    {
+        tracing::debug!(%error, "recording clocks failed; trying again");
     }
 }
 

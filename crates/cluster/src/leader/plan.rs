@@ -23,10 +23,10 @@ pub async fn run(term: Term) {
     let mut mind = (Planner::default(), Ids::new(seed));
     while !term.end.is_cancelled() {
         changes.borrow_and_update();
-        let state = term.manager.store.read();
+        let (state, now) = (term.manager.store.read(), term.manager.store.now());
         // In a large cluster a plan takes milliseconds. Meanwhile the async thread must answer others.
         let planned = tokio::task::spawn_blocking(move || {
-            let plan = mind.0.plan(&state, Timestamp::now(), &mut mind.1);
+            let plan = mind.0.plan(&state, now, &mut mind.1);
             (mind, plan)
         });
         let plan = match planned.await {
@@ -42,7 +42,7 @@ pub async fn run(term: Term) {
             }
         };
         if plan.changes.is_empty() {
-            let sleep = plan.wake_at.map_or(LONGEST, until);
+            let sleep = plan.wake_at.map_or(LONGEST, |at| until(at, term.manager.store.now()));
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(sleep) => {}
@@ -65,6 +65,6 @@ pub async fn run(term: Term) {
     }
 }
 
-fn until(time: Timestamp) -> Duration {
-    Duration::try_from(time.duration_since(Timestamp::now())).unwrap_or_default().min(LONGEST)
+fn until(time: Timestamp, now: Timestamp) -> Duration {
+    Duration::try_from(time.duration_since(now)).unwrap_or_default().min(LONGEST)
 }

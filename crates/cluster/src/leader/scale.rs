@@ -75,7 +75,7 @@ fn decide(
         let mut ready = state.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
         term.since.elapsed() > limit && ready.all(|node| term.manager.hub.has_loads(&node.id, limit))
     });
-    for service in state.services().iter() {
+    for service in state.standing_services() {
         let Some(one) = watch(watched, service) else {
             if service.scale.is_some() {
                 scaled.push((service.id.clone(), None));

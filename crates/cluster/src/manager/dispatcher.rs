@@ -2,6 +2,7 @@
 //! only on the leader.
 
 use super::Manager;
+use crate::config::LEASE;
 use crate::control::request::{AttachRequest, Request as Write};
 use crate::error::Error;
 use crate::identity::Subject;
@@ -14,12 +15,14 @@ use crate::proto::{
 use crate::raft::store::ProposeError;
 use crate::rpc::status::{self, status};
 use gantry_model::id::{NodeId, TaskId};
+use gantry_model::job::RunId;
 use gantry_model::node::{Node, NodeDescription, NodeState, PathTrouble};
 use gantry_model::task::TaskStatus;
 use gantry_planner::{Change, Object, Revision};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -27,6 +30,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Messages that may wait for a slow agent.
 const BACKLOG: usize = 16;
+/// The sessions of a small cluster take one part in so many of a processor at most.
+const SHARE: u32 = 10;
 /// How often a change to a node is repeated if the node changed meanwhile.
 const TRIES: usize = 8;
 
@@ -207,7 +212,9 @@ impl Follower {
         loop {
             changes.borrow_and_update();
             let reached = *settled.borrow_and_update();
+            let begun = Instant::now();
             let Some(message) = self.news(&mut told, reached) else { break };
+            let next = begun + self.rest(begun.elapsed());
             if let Some(message) = message {
                 let delivered = tokio::select! {
                     delivered = sender.send(Ok(message)) => delivered.is_ok(),
@@ -223,10 +230,18 @@ impl Follower {
                 () = end.cancelled() => break,
                 () = sender.closed() => break,
             }
-            // Changes come in groups. The node gets one message for the whole group.
-            tokio::time::sleep(manager.timing.debounce).await;
+            if next > Instant::now() {
+                tokio::time::sleep_until(next.into()).await;
+            }
         }
         manager.hub.close(node, session);
+    }
+
+    /// The time between two looks for news, if one takes so long. A task on a quiet cluster starts at once. With many nodes or
+    /// tasks, changes are gathered into one message.
+    fn rest(&self, look: Duration) -> Duration {
+        let nodes = u32::try_from(self.manager.store.read().nodes().len()).unwrap_or(u32::MAX);
+        (look * SHARE).saturating_mul(nodes).min(self.manager.timing.debounce)
     }
 
     /// What the node does not know yet. The outer `None` means that the node no longer exists.
@@ -287,6 +302,11 @@ impl Dispatcher for DispatcherService {
         if !self.manager.hub.heard(&subject.node_id, &request.get_ref().session_id) {
             return Err(status(Error::precondition("this session is not open here")));
         }
+        if let Ok(time) = Timestamp::from_millisecond(request.get_ref().clock)
+            && time != Timestamp::UNIX_EPOCH
+        {
+            self.manager.store.clocks().note(&subject.node_id, time);
+        }
         let silent = request.get_ref().silent.iter().filter_map(|id| NodeId::parse(id).ok()).collect();
         self.manager.hub.note_silent(&subject.node_id, silent);
         self.manager.hub.applied(&subject.node_id, &request.get_ref().session_id, request.get_ref().applied);
@@ -309,7 +329,7 @@ impl Dispatcher for DispatcherService {
             changed.await.map_err(|e| self.manager.refused(e))?;
         }
         let heartbeat_millis = u64::try_from(self.manager.heartbeat().as_millis()).unwrap_or(u64::MAX);
-        Ok(Response::new(HeartbeatReply { heartbeat_millis }))
+        Ok(Response::new(HeartbeatReply { heartbeat_millis, lease_millis: LEASE.as_secs() * 1000 }))
     }
 
     async fn update_status(&self, request: Request<StatusRequest>) -> Result<Response<Empty>, Status> {
@@ -378,6 +398,16 @@ impl Dispatcher for DispatcherService {
         let outcome = self.manager.execute(write).await.map_err(status)?;
         let reply = outcome.reply.map_err(status)?;
         Ok(Response::new(Payload { data: status::json(&reply, "the answer")? }))
+    }
+
+    async fn past_runs(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
+        self.admit(&request)?;
+        let mut runs: Vec<RunId> = status::parse(&request.get_ref().data, "the runs of a node")?;
+        // A new leader may not have applied the newest runs yet.
+        self.manager.store.confirm().await.map_err(status)?;
+        let state = self.manager.store.read();
+        runs.retain(|run| state.run(run).is_none());
+        Ok(Response::new(Payload { data: status::json(&runs, "the answer")? }))
     }
 
     async fn leave(&self, request: Request<Empty>) -> Result<Response<Empty>, Status> {

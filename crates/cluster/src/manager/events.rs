@@ -3,6 +3,7 @@
 
 use super::Manager;
 use crate::control::request::Request;
+use gantry_model::job::Run;
 use gantry_model::node::Node;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::Service;
@@ -16,9 +17,9 @@ pub const BACKLOG: usize = 1024;
 /// A change to an object of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterEvent {
-    /// `service`, `node`, `network`, `secret`, `config`.
+    /// `service`, `node`, `network`, `secret`, `config`, `job`.
     pub kind: &'static str,
-    /// `create`, `update`, `remove`.
+    /// `create`, `update`, `remove`, or the new state of a job's run.
     pub action: &'static str,
     /// Its id.
     pub id: String,
@@ -75,7 +76,22 @@ fn compare(old: &State, new: &State) -> Vec<ClusterEvent> {
     events.add("config", new.configs().changes(old.configs()), |c| &c.spec.name, config);
     events.add("node", new.nodes().changes(old.nodes()), |n| &n.description.hostname, node_changes);
     events.add("service", new.services().changes(old.services()), |s| &s.spec.name, service_changes);
+    events.0.extend(new.runs().changes(old.runs()).into_iter().filter_map(run_event));
     events.0
+}
+
+/// A run that has reached another state.
+fn run_event(Changed { before, now }: Changed<'_, Run>) -> Option<ClusterEvent> {
+    let run = now.filter(|run| before.is_none_or(|before| before.state != run.state))?;
+    let reason = (!run.reason.is_empty()).then(|| ("reason".to_owned(), run.reason.clone()));
+    let changes = [("run".to_owned(), run.number.to_string())].into_iter().chain(reason).collect();
+    Some(ClusterEvent {
+        kind: "job",
+        action: run.state.as_str(),
+        id: run.job_id.to_string(),
+        name: run.job.clone(),
+        changes,
+    })
 }
 
 fn node_changes(old: &Node, new: &Node) -> Option<Differences> {

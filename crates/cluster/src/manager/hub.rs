@@ -32,6 +32,8 @@ struct Inner {
     /// The last heartbeat of each node, including nodes whose session ended, so that a daemon which restarts
     /// has its grace period.
     heard: BTreeMap<NodeId, Instant>,
+    /// When each node last got a lease, also after it was dismissed.
+    leased: BTreeMap<NodeId, Instant>,
     readers: BTreeMap<String, Reader>,
     /// Index of the last change to each node's specification under this leader, and the index from which on
     /// it knows all changes.
@@ -172,6 +174,7 @@ impl Hub {
             session.end.cancel();
         }
         inner.heard.clear();
+        inner.leased.clear();
         inner.loads.clear();
         inner.progress.clear();
         inner.readers.clear();
@@ -201,6 +204,7 @@ impl Hub {
         let mut inner = self.lock();
         let known = inner.sessions.get(node).is_some_and(|session| session.id == id);
         if known {
+            inner.leased.insert(node.clone(), Instant::now());
             inner.heard.insert(node.clone(), Instant::now());
         }
         known
@@ -256,6 +260,11 @@ impl Hub {
     /// When this leader last heard from a node.
     pub fn last_heard(&self, node: &NodeId) -> Option<Instant> {
         self.lock().heard.get(node).copied()
+    }
+
+    /// When this leader last gave a node a lease.
+    pub fn last_lease(&self, node: &NodeId) -> Option<Instant> {
+        self.lock().leased.get(node).copied()
     }
 
     /// Sends messages to a node.

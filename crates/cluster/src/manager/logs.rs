@@ -2,14 +2,16 @@
 
 use super::Manager;
 use crate::error::{Error, Result};
-use crate::executor::{LogMessage, LogMessages, LogOptions};
+use crate::executor::{LogMessage, LogMessages, LogOptions, LogSource};
 use crate::proto::control_client::ControlClient;
 use crate::proto::{Payload, SessionMessage};
 use crate::rpc::dial::Callee;
 use crate::rpc::status::error_of;
 use futures_util::StreamExt;
 use gantry_model::id::{NodeId, ServiceId, TaskId};
+use gantry_model::job::RunId;
 use gantry_model::task::{Task, TaskState};
+use gantry_planner::{State, job};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +34,12 @@ pub struct LogRequest {
     pub services: Vec<ServiceId>,
     /// Read these tasks.
     pub tasks: Vec<TaskId>,
+    /// Read the attempts of this run instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<RunId>,
+    /// The names of its shards to read; empty means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shards: Vec<String>,
     /// Which output to read.
     pub options: LogOptions,
     /// What the reader already has.
@@ -70,10 +78,36 @@ pub struct LogOrder {
 }
 
 impl LogRequest {
+    /// The tasks to read, without those that were asked for already.
+    fn open_tasks(&self, state: &State, asked: &BTreeSet<TaskId>) -> Vec<Task> {
+        let is_new = |task: &Task| !asked.contains(&task.id);
+        match &self.run {
+            Some(run) => state
+                .run(run)
+                .into_iter()
+                .flat_map(|run| job::logged(state, run, &self.shards))
+                .filter(is_new)
+                .collect(),
+            None => state
+                .tasks()
+                .iter()
+                .filter(|task| self.wants(task) && is_new(task))
+                .map(|task| Task::clone(task))
+                .collect(),
+        }
+    }
+
+    /// Whether no more output can come.
+    fn is_over(&self, state: &State) -> bool {
+        self.run.as_ref().is_some_and(|run| state.run(run).is_none_or(|run| run.state.has_ended()))
+    }
+
     fn wants(&self, task: &Task) -> bool {
         // A task without a container has no output yet.
         let started = task.status.state >= TaskState::Starting && !task.node_id.is_empty();
-        started && (self.tasks.contains(&task.id) || self.services.contains(&task.service_id))
+        started
+            && task.call().is_none()
+            && (self.tasks.contains(&task.id) || self.services.contains(&task.service_id))
     }
 }
 
@@ -88,9 +122,13 @@ impl Manager {
         Ok(Box::pin(futures_util::stream::unfold(start, |(manager, mut request, messages)| async move {
             let mut messages = messages?;
             loop {
-                if let Some(Ok(message)) = messages.next().await {
-                    request.marks.note(&message);
-                    return Some((Ok(message), (manager, request, Some(messages))));
+                match messages.next().await {
+                    Some(Ok(message)) => {
+                        request.marks.note(&message);
+                        return Some((Ok(message), (manager, request, Some(messages))));
+                    }
+                    None if request.is_over(&manager.store.read()) => return None,
+                    Some(Err(_)) | None => {}
                 }
                 match manager.logs_of_next_leader(&request).await {
                     Ok(next) => messages = next,
@@ -172,20 +210,25 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
         changes.borrow_and_update();
         let state = manager.store.read();
         let mut orders: BTreeMap<(NodeId, Option<Timestamp>), Vec<Task>> = BTreeMap::new();
-        for task in state.tasks().iter().filter(|task| request.wants(task) && !asked.contains(&task.id)) {
+        request.options.follow &= !(answers.is_empty() && request.is_over(&state));
+        for task in request.open_tasks(&state, &asked) {
             let key = (task.node_id.clone(), request.marks.time(&task.id));
-            orders.entry(key).or_default().push(Task::clone(task));
+            orders.entry(key).or_default().push(task);
         }
         for ((node, since), tasks) in orders {
-            let ids: Vec<TaskId> = tasks.iter().map(|task| task.id.clone()).collect();
+            let ids: Vec<_> = tasks.iter().map(|task| (task.id.clone(), task.status.state)).collect();
             match ask_node(&manager, &request.options, &node, since, tasks).await {
                 Ok(messages) => {
-                    asked.extend(ids.iter().cloned());
+                    asked.extend(ids.iter().map(|(id, _)| id.clone()));
                     answers.spawn(pass_on(messages, ids, request.marks.clone(), sender.clone()));
                 }
                 // It is asked again when it is back.
                 Err(error) if request.options.follow => {
                     tracing::debug!(%node, %error, "no logs from a node yet")
+                }
+                Err(error) if request.run.is_some() => {
+                    let notes = ids.into_iter().map(|(task, _)| missing(&state, &node, task, &error));
+                    drop(sender.send(notes.collect()).await);
                 }
                 Err(error) => tracing::warn!(%node, %error, "no logs from a node"),
             }
@@ -199,16 +242,19 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
             () = sender.closed() => return,
             () = stopped.cancelled() => return,
             Some(Ok(answer)) = answers.join_next() => {
-                for task in answer.tasks {
-                    let has_ended = state.task(&task).is_none_or(|task| task.status.state.is_terminal());
-                    if !(answer.is_whole && has_ended) {
+                let mut may_go_on = !answer.is_whole;
+                for (task, was) in answer.tasks {
+                    may_go_on |= state.task(&task).is_some_and(|task| !task.status.state.is_terminal());
+                    if !(answer.is_whole && was.is_terminal()) {
                         asked.remove(&task);
                     }
                     if let Some(mark) = answer.marks.0.get(&task) {
                         request.marks.0.insert(task, *mark);
                     }
                 }
-                tokio::time::sleep(AGAIN).await;
+                if may_go_on {
+                    tokio::time::sleep(AGAIN).await;
+                }
             }
             () = tokio::time::sleep(AGAIN) => {}
         }
@@ -219,9 +265,23 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
     }
 }
 
+/// Tells a reader that the log of a task can't be had, so that it is not taken for empty.
+fn missing(state: &State, node: &NodeId, task_id: TaskId, error: &Error) -> LogMessage {
+    let name = state.node(node).map_or(node.as_str(), |node| &node.description.hostname);
+    LogMessage {
+        node_id: node.clone(),
+        service_id: ServiceId::default(),
+        task_id,
+        time: Timestamp::now(),
+        source: LogSource::Stderr,
+        data: format!("gantry: read the log on {name}: {error}\n").into(),
+    }
+}
+
 /// What came of a node's answer.
 struct Answer {
-    tasks: Vec<TaskId>,
+    /// Each with the state that it had when the node was asked.
+    tasks: Vec<(TaskId, TaskState)>,
     marks: Marks,
     /// The node has sent everything, and the answer did not break off.
     is_whole: bool,
@@ -230,7 +290,7 @@ struct Answer {
 /// Passes a node's answer on to the reader, without what the reader already has.
 async fn pass_on(
     mut messages: mpsc::Receiver<Vec<LogMessage>>,
-    tasks: Vec<TaskId>,
+    tasks: Vec<(TaskId, TaskState)>,
     mut marks: Marks,
     sender: mpsc::Sender<Vec<LogMessage>>,
 ) -> Answer {

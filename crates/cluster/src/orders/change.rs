@@ -275,8 +275,9 @@ impl Listed for Task {
             job_iteration,
             running_at: _,
             ended_at: _,
-            // It is there from the beginning, and stays.
+            // These are there from the beginning, and stay.
             trace: _,
+            work: _,
         } = self;
         (id, created_at, name, spec_version, slot, desired_state, start_after, job_iteration)
             == (

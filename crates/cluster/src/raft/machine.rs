@@ -27,8 +27,8 @@ pub type Snapshot =
 
 /// The name under which the vault seals a snapshot.
 const SNAPSHOT: &str = "a snapshot of Raft";
-/// Version of the file's format.
-const FORMAT: u32 = 1;
+/// The newest version of the file's format. 2 has jobs and their runs.
+const FORMAT: u32 = 2;
 /// Compression level of zstd. Snapshots are written often and read rarely.
 const COMPRESSION: i32 = 3;
 
@@ -92,7 +92,7 @@ impl Disk {
 
     /// Writes the snapshot, for recovery.
     pub fn write(&self, meta: SnapshotMeta, state: State) -> Result<()> {
-        let bytes = encode(&SnapshotFile { format: FORMAT, meta, state });
+        let bytes = encode(&SnapshotFile { format: format_of(&state), meta, state });
         bytes
             .and_then(|bytes| self.save(&bytes))
             .map_err(|e| Error::trouble(format!("write the snapshot {}", self.file.display()), &e))
@@ -169,10 +169,16 @@ impl Machine {
     }
 }
 
+/// The oldest format that holds a state. A cluster without jobs can still have managers of the release before.
+fn format_of(state: &State) -> u32 {
+    if state.jobs().is_empty() && state.runs().is_empty() { 1 } else { FORMAT }
+}
+
 fn encode(file: &SnapshotFile) -> io::Result<Bytes> {
-    let mut encoder = zstd::Encoder::new(Vec::new(), COMPRESSION)?;
+    // JSON comes in pieces of a few bytes, and each call of the encoder costs more than that.
+    let mut encoder = io::BufWriter::new(zstd::Encoder::new(Vec::new(), COMPRESSION)?);
     serde_json::to_writer(&mut encoder, file)?;
-    Ok(encoder.finish()?.into())
+    Ok(encoder.into_inner()?.finish()?.into())
 }
 
 fn decode(bytes: &[u8]) -> io::Result<SnapshotFile> {
@@ -210,7 +216,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let (state, disk) = (Arc::clone(&self.state), self.machine.shared.disk.clone());
         let head = meta.clone();
         let snapshot = blocking(move || {
-            let bytes = encode(&SnapshotFile { format: FORMAT, meta: head, state: State::clone(&state) })?;
+            let bytes =
+                encode(&SnapshotFile { format: format_of(&state), meta: head, state: State::clone(&state) })?;
             disk.save(&bytes)?;
             Ok(bytes)
         })

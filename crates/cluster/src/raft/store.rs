@@ -6,14 +6,16 @@ use super::machine::{Disk, Machine};
 use super::network::Network;
 use super::novice::Novice;
 use super::{Command, Member, Raft, Types};
+use crate::clocks::Clocks;
 use crate::config::{RemoteManager, Timing};
 use crate::error::{Error, Result, chain};
 use crate::identity::vault::Vault;
 use crate::rpc::dial::Dialer;
 use gantry_model::id::NodeId;
 use gantry_planner::change::{Change, Refusal, Refused};
+use gantry_planner::clock;
 use gantry_planner::state::State;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::ReadPolicy;
@@ -64,6 +66,7 @@ pub struct Store {
     novice: Arc<Novice>,
     /// When another manager was last heard as the leader; initially the time of the start.
     heard: Arc<Mutex<Instant>>,
+    clocks: Arc<Clocks>,
 }
 
 /// After this long without a leader, there must be too few managers: an election takes only a fraction of
@@ -116,7 +119,7 @@ impl Store {
             tokio::spawn(Arc::clone(&novice).until_member(raft.clone(), id.clone()));
         }
         let heard = Arc::new(Mutex::new(Instant::now()));
-        Ok(Self { raft, machine, timing, id, novice, heard })
+        Ok(Self { raft, machine, timing, id, novice, heard, clocks: Arc::default() })
     }
 
     /// Makes this node the only member of a new cluster.
@@ -151,6 +154,22 @@ impl Store {
     /// The state that this node knows.
     pub fn read(&self) -> Arc<State> {
         self.machine.state()
+    }
+
+    /// The clocks of the other nodes.
+    pub fn clocks(&self) -> &Clocks {
+        &self.clocks
+    }
+
+    /// By how many milliseconds the cluster's clock is ahead of this node's.
+    pub fn clock_offset(&self) -> i64 {
+        clock::offset(&self.read(), &self.id, &self.voters(), |node| self.clocks.ahead(node))
+    }
+
+    /// The cluster's time. All times in the store come from here.
+    pub fn now(&self) -> Timestamp {
+        let own = Timestamp::now();
+        own.checked_add(SignedDuration::from_millis(self.clock_offset())).unwrap_or(own)
     }
 
     /// Follows the index of the last applied entry.
@@ -303,7 +322,7 @@ impl Store {
         if !self.leads() {
             return Err(ProposeError::NoLeader);
         }
-        let command = Command { at: Timestamp::now(), changes: Arc::new(changes) };
+        let command = Command { at: self.now(), changes: Arc::new(changes) };
         let write = tokio::time::timeout(self.timing.write_timeout, self.raft.client_write(command));
         match write.await {
             Ok(Ok(response)) => match response.data.refused {

@@ -1,15 +1,14 @@
 //! The key `x-gantry` of a service says what the front door needs: `host`, `port` and so on. Each becomes the label
 //! `gantry.http.KEY`. Those below `autoscale` become the labels `gantry.scale.KEY` of the scaler, and those below `function`
-//! the labels `gantry.function.KEY`.
+//! the labels `gantry.function.KEY`. `schedule`, and the keys below `job`, become the labels `gantry.job.KEY`.
 
-use super::{Notes, Subject};
+use super::{Notes, Subject, service_name};
 use crate::tree::{Node, Value};
 use gantry_model::front::SCALE_PREFIX;
-use gantry_model::function;
+use gantry_model::{function, job};
 use std::collections::BTreeMap;
 
 const KEY: &str = "x-gantry";
-const SCHEDULE_LABEL: &str = "gantry.scale.schedule";
 
 /// The labels that the key stands for.
 pub fn labels(subject: &Subject<'_>, notes: &mut Notes) -> BTreeMap<String, String> {
@@ -33,11 +32,43 @@ pub fn labels(subject: &Subject<'_>, notes: &mut Notes) -> BTreeMap<String, Stri
                     add(format!("{}{more}", function::LABEL), &format!("function.{name}"), node);
                 }
             }
+            ("job", Value::Map(below)) => {
+                for (name, node) in below.iter() {
+                    add(job_label(name), &format!("job.{name}"), node);
+                }
+            }
+            ("schedule" | "singleton", _) => add(job_label(key), key, node),
+            ("job", _) => {}
             ("function", _) => add(function::LABEL.to_owned(), key, node),
             _ => add(format!("gantry.http.{key}"), key, node),
         }
     }
+    match entries.iter().find(|(key, _)| key.as_ref() == "job").map(|(_, node)| &node.value) {
+        // Without any setting, it is a job that runs on request.
+        Some(Value::Map(_) | Value::Null) => drop(labels.entry(job_label("schedule")).or_default()),
+        Some(_) => {
+            notes.refuse(subject.path(&format!("{KEY}.job")), "it must be a map, such as {retries: 3}")
+        }
+        None => {}
+    }
     labels
+}
+
+fn job_label(key: &str) -> String {
+    if key == "singleton" { job::SINGLETON_LABEL.to_owned() } else { format!("{}{key}", job::PREFIX) }
+}
+
+/// Gives the jobs that a job follows the names of their services, if they are in the same file.
+pub fn name_leaders(subject: &Subject<'_>, labels: &mut BTreeMap<String, String>) {
+    let Some(after) = labels.get_mut(&job_label("after")) else { return };
+    let named = |leader: &str| {
+        let (key, condition) = leader.split_at(leader.find(':').unwrap_or(leader.len()));
+        match subject.project.services.contains_key(key) || subject.project.disabled.contains_key(key) {
+            true => format!("{}{condition}", service_name(&subject.project.name, key)),
+            false => leader.to_owned(),
+        }
+    };
+    *after = after.split(',').map(str::trim).map(named).collect::<Vec<_>>().join(",");
 }
 
 fn add(
@@ -49,7 +80,7 @@ fn add(
     notes: &mut Notes,
 ) {
     // Cron expressions have commas of their own.
-    let separator = if label == SCHEDULE_LABEL { ";" } else { "," };
+    let separator = if label.ends_with(".schedule") { ";" } else { "," };
     match text(node, separator) {
         Some(text) => drop(labels.insert(label, text)),
         None => notes

@@ -6,6 +6,7 @@ use crate::model::{
     Deploy, DeployMode, FailureAction as OnFailure, MountKind, Order, PortMode, Resource, Restart,
     RestartCondition as Condition, RestartPolicy, Update,
 };
+use gantry_model::job::{JobSpec, is_singleton};
 use gantry_model::node::NodePlatform;
 use gantry_model::service::{
     DiscreteResource, FailureAction, GenericResource, LogDriver, Placement, PlacementPreference,
@@ -26,12 +27,18 @@ pub fn apply(subject: &Subject<'_>, spec: &mut ServiceSpec, notes: &mut Notes) {
     let deploy = subject.service.deploy.clone().unwrap_or_default();
     spec.labels.extend(front::labels(subject, notes));
     spec.labels.extend(deploy.labels.clone());
+    front::name_leaders(subject, &mut spec.labels);
     spec.mode = mode(subject, &deploy, notes);
+    if let Err(why) = JobSpec::of(spec) {
+        notes.refuse(subject.path("x-gantry"), why);
+    }
     if !spec.mode.is_job() {
-        spec.update_config = Some(update(subject, deploy.update_config.as_ref()));
+        let is_alone = !may_overlap(subject) || is_singleton(spec) == Ok(true);
+        let usual = if is_alone { UpdateOrder::StopFirst } else { UpdateOrder::StartFirst };
+        spec.update_config = Some(update(subject, deploy.update_config.as_ref(), usual));
         spec.rollback_config = Some(UpdateConfig {
             failure_action: Some(FailureAction::Pause),
-            ..update(subject, deploy.rollback_config.as_ref())
+            ..update(subject, deploy.rollback_config.as_ref(), usual)
         });
     }
     let template = &mut spec.task_template;
@@ -80,13 +87,12 @@ fn may_overlap(subject: &Subject<'_>) -> bool {
 
 /// Without an order, the new container starts first wherever two may run at once. Without an action, the old version
 /// comes back when the new one fails.
-fn update(subject: &Subject<'_>, given: Option<&Update>) -> UpdateConfig {
+fn update(subject: &Subject<'_>, given: Option<&Update>, order: UpdateOrder) -> UpdateConfig {
     let given = given.cloned().unwrap_or_default();
     let order = match given.order {
         Some(Order::StopFirst) => UpdateOrder::StopFirst,
         Some(Order::StartFirst) => UpdateOrder::StartFirst,
-        None if may_overlap(subject) => UpdateOrder::StartFirst,
-        None => UpdateOrder::StopFirst,
+        None => order,
     };
     let action = match given.failure_action {
         Some(OnFailure::Pause) => FailureAction::Pause,

@@ -1,21 +1,27 @@
-//! What a manager sees: lost nodes and managers, broken paths, services that lack containers.
+//! What a manager sees: lost nodes and managers, broken paths, services that lack containers, jobs in trouble.
 
 use super::rules::Rules;
 use super::{Alert, Severity};
 use crate::daemon::Daemon;
+use gantry_model::duration;
+use gantry_model::job::{Trouble, TroubleKind};
 use gantry_model::node::{Node, NodeState, Reachability};
 use gantry_model::service::{Service, UpdateState};
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::State;
 use gantry_planner::assignment::serves;
+use gantry_planner::job::troubles;
 use gantry_planner::status::is_up_to_date;
 use jiff::Timestamp;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Failures of tasks count for so many seconds.
 const MEMORY: i64 = 600;
 /// An update that was taken back is told for so many seconds.
 const TAKEN_BACK: i64 = 3600;
+/// So many jobs are named. A cluster without room may have thousands that are late.
+const MOST_JOBS: usize = 100;
 
 /// All alerts of the cluster; none on other nodes.
 pub fn look(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
@@ -27,8 +33,11 @@ pub fn look(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
     if alerts.iter().all(|alert| alert.rule != "NoLeader") {
         alerts.extend(nodes.iter().filter_map(lost));
         alerts.extend(nodes.iter().flat_map(paths));
-        alerts
-            .extend(state.services().iter().filter_map(|service| service_alert(&state, service, rules, now)));
+        alerts.extend(nodes.iter().filter_map(clock));
+        alerts.extend(jobs(&state, daemon.cluster.now()));
+        alerts.extend(
+            state.standing_services().filter_map(|service| service_alert(&state, service, rules, now)),
+        );
     }
     alerts.retain(|alert| rules.has(&alert.rule));
     alerts.iter_mut().for_each(|alert| alert.is_of_cluster = true);
@@ -42,7 +51,7 @@ pub fn failures(daemon: &Daemon, now: Timestamp) -> Vec<(String, usize)> {
         let tasks = state.tasks_of_service(&service.id);
         (service.spec.name.clone(), tasks.filter(|task| has_failed(task, now)).count())
     };
-    state.services().iter().map(count).collect()
+    state.standing_services().map(count).collect()
 }
 
 fn has_failed(task: &Task, now: Timestamp) -> bool {
@@ -109,6 +118,34 @@ fn paths(node: &Node) -> impl Iterator<Item = Alert> {
         let advice = "Containers of the two nodes don't reach one another. On both, check firewall and route: `gantry doctor`";
         Alert::new("PathBroken", Severity::Critical, about).summary(&path.detail).advice(advice).after(10)
     })
+}
+
+fn clock(node: &Node) -> Option<Alert> {
+    let span = duration::format(Duration::from_secs((node.clock_skew.unsigned_abs() + 500) / 1000));
+    let side = if node.clock_skew > 0 { "ahead of" } else { "behind" };
+    let summary = format!("The clock of node {} is {span} {side} that of the cluster.", name(node));
+    let advice = "Jobs start in time, but logs and programs there have the wrong one. Let it follow a time server: `timedatectl set-ntp true`";
+    (node.clock_skew != 0).then(|| {
+        Alert::new("ClockOff", Severity::Warning, name(node)).summary(summary).advice(advice).after(10)
+    })
+}
+
+fn jobs(state: &State, now: Timestamp) -> Vec<Alert> {
+    let mut found = troubles(state, now);
+    found.sort_by_key(|(_, trouble)| trouble.kind);
+    let alert = |(name, Trouble { kind, detail }): (String, Trouble)| {
+        let (rule, severity, advice) = match kind {
+            TroubleKind::Failing => {
+                ("JobFails", Severity::Critical, "Its log may say more: `gantry job logs")
+            }
+            TroubleKind::Stuck => ("JobStuck", Severity::Warning, "See how far it is: `gantry job history"),
+            TroubleKind::Late => ("JobLate", Severity::Warning, "See what it waits for: `gantry job history"),
+        };
+        Alert::new(rule, severity, &name)
+            .summary(format!("Job {name} is {kind}: {detail}."))
+            .advice(format!("{advice} {name}`"))
+    };
+    found.into_iter().take(MOST_JOBS).map(alert).collect()
 }
 
 /// The worst that is wrong with a service.

@@ -20,9 +20,16 @@ pub fn look(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
     alerts.extend(certificates(daemon, limits));
     alerts.extend(front(daemon));
     alerts.extend(refused(daemon));
+    alerts.extend(job_trace(daemon));
     alerts.extend(daemon.engine.containers.list().iter().filter_map(|view| container(view, limits)));
     alerts.retain(|alert| rules.has(&alert.rule));
     alerts
+}
+
+fn job_trace(daemon: &Daemon) -> Option<Alert> {
+    let summary = format!("{} can't write the trace of jobs: {}.", daemon.name, daemon.job_trace.get()?);
+    let advice = "It is tried again, and catches up as far as the history of the jobs goes back.";
+    Some(Alert::new("JobTraceFails", Severity::Warning, &daemon.name).summary(summary).advice(advice))
 }
 
 fn disk(daemon: &Daemon, limits: &Limits) -> Option<Alert> {

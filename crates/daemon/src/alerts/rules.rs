@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The built-in rules.
-const BUILT_IN: [&str; 15] = [
+const BUILT_IN: [&str; 20] = [
     "NoLeader",
     "ManagerLost",
     "NodeDown",
@@ -23,6 +23,11 @@ const BUILT_IN: [&str; 15] = [
     "TaskFails",
     "UpdateFailed",
     "UpdateTakenBack",
+    "JobFails",
+    "JobStuck",
+    "JobLate",
+    "JobTraceFails",
+    "ClockOff",
     "ContainerFails",
     "ContainerUnhealthy",
     "DiskFull",

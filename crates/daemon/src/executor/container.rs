@@ -26,6 +26,8 @@ pub const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
 pub const LABEL_SERVICE_NAME: &str = "com.docker.swarm.service.name";
 /// The start of the labels of docker compose.
 const LABELS_COMPOSE: &str = "com.docker.compose.";
+/// Label with the id of the run for which the task works.
+pub const LABEL_RUN: &str = "gantry.run";
 /// Label with the task's name.
 pub const LABEL_TASK_NAME: &str = "com.docker.swarm.task.name";
 
@@ -173,6 +175,7 @@ pub fn request(
             resources: resources(context, spec, host.resources),
             log: task.spec.log_driver.as_ref().map(log).unwrap_or_default(),
             init: spec.init,
+            leased: task.spec.singleton,
             written: Written { mounts: written, ..host.written },
             ..host
         },
@@ -207,9 +210,15 @@ fn program(context: &TaskContext, spec: &ContainerSpec, values: &TaskValues) -> 
     let seconds = |nanos: i64| Duration::from_secs(nanos.max(0).unsigned_abs().div_ceil(1_000_000_000));
     // Proxies find the port of a program by what its container exposes.
     let expected = spec.ready_ports.iter().map(|number| Port { number: *number, protocol: Transport::Tcp });
+    let of_run = context.task.work.iter().flat_map(|work| work.environment(&context.task.service_name));
     Ok(Program {
         user: spec.user.clone(),
-        env: spec.env.iter().map(|text| values.expand(text)).collect::<Result<_, _>>()?,
+        env: spec
+            .env
+            .iter()
+            .map(|text| values.expand(text))
+            .chain(of_run.map(Ok))
+            .collect::<Result<_, _>>()?,
         entrypoint: some(&spec.command),
         cmd: some(&spec.args),
         working_dir: spec.dir.clone(),
@@ -234,6 +243,7 @@ fn system_labels(context: &TaskContext) -> BTreeMap<String, String> {
     ];
     let mut labels: BTreeMap<String, String> =
         labels.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+    labels.extend(task.run_id().map(|run| (LABEL_RUN.to_owned(), run.to_string())));
     // `docker compose` looks for these labels on containers. There they would be part of the template, and a Compose
     // file in another folder would replace all containers.
     let compose = task.service_labels.iter().filter(|(key, _)| key.starts_with(LABELS_COMPOSE));

@@ -3,7 +3,7 @@
 use super::container::{
     self, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError,
 };
-use super::{OwnNetworks, find, functions, hooks, listening};
+use super::{OwnNetworks, RunLogs, find, functions, hooks, listening};
 use crate::pull::Puller;
 use crate::telemetry::span::{self, Place, step};
 use futures_util::StreamExt;
@@ -64,6 +64,7 @@ pub(super) struct Controller {
     engine: Engine,
     images: Images,
     own_networks: OwnNetworks,
+    run_logs: RunLogs,
     context: TaskContext,
     /// Id of the container once it is known, which saves searching through all containers.
     known: Mutex<Option<String>>,
@@ -104,10 +105,11 @@ impl Controller {
         engine: Engine,
         images: Images,
         own_networks: OwnNetworks,
+        run_logs: RunLogs,
         context: TaskContext,
     ) -> Self {
         let (known, creating, calls, said_goodbye) = Default::default();
-        Self { engine, images, own_networks, context, known, creating, calls, said_goodbye }
+        Self { engine, images, own_networks, run_logs, context, known, creating, calls, said_goodbye }
     }
 
     /// Does a step of the task as a span of the request that has caused it.
@@ -427,6 +429,12 @@ impl Controller {
     /// Starts the container, and waits until it serves.
     async fn begin(&self) -> Result<(), TaskError> {
         let view = self.needed()?;
+        let task = &self.context.task;
+        let is_job = task.work.is_some() || task.job_iteration.is_some();
+        if is_job && view.state.status != ContainerStatus::Created {
+            // An earlier daemon has started it. If it ends just now, another start would do its work twice.
+            return Ok(());
+        }
         match self.engine.containers.start(view.id.as_str()).await {
             Ok(()) => {
                 let hooks = self.hooks().map_or(&[][..], |hooks| &hooks.post_start);
@@ -437,6 +445,10 @@ impl Controller {
         }
         if self.function()?.is_some() {
             return self.open(&self.needed()?).await;
+        }
+        if is_job {
+            // Nobody is sent to it, and it may have done its work already.
+            return Ok(());
         }
         step("wait until it serves", &[], self.serving(view.id.as_str())).await
     }
@@ -524,12 +536,17 @@ impl TaskController for Controller {
     async fn remove(&self) -> Result<(), TaskError> {
         self.stop().await?;
         let Some(view) = self.view() else { return Ok(()) };
+        self.run_logs.keep(&self.engine, &view).await;
         let options = RemoveOptions { force: true, volumes: true, link: false };
         match self.engine.containers.remove(view.id.as_str(), options).await {
             Ok(()) => Ok(()),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             Err(error) => Err(failed(error)),
         }
+    }
+
+    fn was_interrupted(&self) -> bool {
+        self.view().is_some_and(|view| view.has_lost_lease())
     }
 
     async fn chosen_port(&self, protocol: Transport, target: u16) -> Option<u16> {

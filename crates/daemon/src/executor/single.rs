@@ -22,6 +22,7 @@ pub fn request(
     company: impl Fn(&str) -> Result<String, SpecError>,
 ) -> Result<CreateRequest, SpecError> {
     let mut template = service.task_template;
+    template.singleton = false;
     // Managers look these up when a service is created.
     if let Some(container) = &mut template.container_spec {
         for reference in container.secrets.iter_mut().filter(|reference| reference.secret_id.is_empty()) {

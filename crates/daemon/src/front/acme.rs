@@ -141,8 +141,7 @@ pub async fn keep(daemon: Arc<Daemon>, stop: CancellationToken) {
 /// The hosts for which services want a certificate.
 fn hosts(state: &State) -> Vec<String> {
     let mut hosts: Vec<String> = state
-        .services()
-        .iter()
+        .standing_services()
         .filter(|service| front::is_fronted(&service.spec))
         .flat_map(|service| labels::secure_hosts(&service.spec.name, front::labels(&service.spec)))
         .collect();

@@ -50,7 +50,7 @@ pub fn figures(daemon: &Daemon) -> Vec<Figure> {
 fn services(state: &State) -> [Figure; 2] {
     let count = |wanted: fn(&State, &Service) -> f64| {
         let values =
-            state.services().iter().map(|service| (service.spec.name.clone(), wanted(state, service)));
+            state.standing_services().map(|service| (service.spec.name.clone(), wanted(state, service)));
         values.collect::<BTreeMap<String, f64>>()
     };
     let wanted = count(|state, service| match service.spec.mode {

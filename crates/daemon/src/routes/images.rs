@@ -285,10 +285,13 @@ async fn prune(daemon: Shared, call: Call) -> Reply {
     let until = parse_bound(filters.one("until").unwrap_or(""), Timestamp::now())?;
     let engine = daemon.engine.clone();
     let known = Known::now(&daemon);
+    let state = daemon.cluster.known_state().unwrap_or_default();
     let pruned = blocking(&daemon, move |images| {
-        let fits = |config: &gantry_images::oci::ImageConfig| filters.labels(&filter::labels(config));
+        let of_jobs = images_of_jobs(images, &state);
+        let fits =
+            |image: &Image| filters.labels(&filter::labels(&image.config)) && !of_jobs.contains(&image.id);
         let old = |image: &Image| until.is_none_or(|until| image.created().is_some_and(|made| made < until));
-        let wanted = |image: &Image| !dangling_only && fits(&image.config) && old(image);
+        let wanted = |image: &Image| !dangling_only && fits(image) && old(image);
         let untagged = untag_spare(images, &engine, &wanted)?;
         let options = PruneOptions { dangling_only, until, filter: &fits };
         let mut pruned = images.prune(options, &|id| users(&engine, id))?;
@@ -302,6 +305,17 @@ async fn prune(daemon: Shared, call: Call) -> Reply {
         images_deleted: (!gone.is_empty()).then_some(gone),
         space_reclaimed: pruned.reclaimed,
     })
+}
+
+/// The images of jobs. Between two runs no container holds them, and they may exist nowhere else.
+fn images_of_jobs(images: &Store, state: &gantry_planner::State) -> BTreeSet<ImageId> {
+    let jobs = state
+        .jobs()
+        .iter()
+        .filter_map(|job| state.service(&job.id)?.spec.task_template.container_spec.as_ref());
+    let names: BTreeSet<&String> =
+        jobs.map(|job| if job.image_id.is_empty() { &job.image } else { &job.image_id }).collect();
+    names.into_iter().filter_map(|name| images.resolve(name).ok()).collect()
 }
 
 /// Removes names of images that containers use, unless a container was created by that name.

@@ -15,8 +15,8 @@ use gantry_api::config::host_options;
 use gantry_api::filters::Filters;
 use gantry_cluster::{ErrorKind, RegistryAuthFrom, Rollback};
 use gantry_model::front::{self, FrontService};
-use gantry_model::function;
 use gantry_model::service::{SelinuxContext, Service, ServiceSpec, TaskRestartPolicy, UpdateConfig};
+use gantry_model::{function, job};
 use gantry_planner::status::service_status;
 use http::StatusCode;
 use serde_json::json;
@@ -141,7 +141,7 @@ fn front_complaints(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
         FrontService { name: spec.name.clone(), labels: front::labels(spec), ..FrontService::default() };
     let state = daemon.cluster.known_state();
     let known =
-        state.iter().flat_map(|state| state.services().iter()).filter(|other| other.spec.name != spec.name);
+        state.iter().flat_map(|state| state.standing_services()).filter(|other| other.spec.name != spec.name);
     let others: Vec<FrontService> = known
         .map(|other| FrontService { labels: front::labels(&other.spec), ..FrontService::default() })
         .filter(|other| !other.labels.is_empty())
@@ -151,6 +151,8 @@ fn front_complaints(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
             && !key.starts_with("gantry.http.")
             && !key.starts_with(front::SCALE_PREFIX)
             && !function::is_label(key)
+            && !key.starts_with(job::PREFIX)
+            && *key != job::SINGLETON_LABEL
     };
     let unknown =
         spec.labels.keys().filter(is_unknown).map(|key| format!("label {key} has no meaning for Gantry"));

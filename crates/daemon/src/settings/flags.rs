@@ -26,6 +26,7 @@ The API
       --otlp-endpoint URL          Send logs of daemon and containers, and traces of requests, to OpenTelemetry (OTLP, JSON)
       --alert-webhook URL          Tell this address what needs attention, as Alertmanager does, repeatable
       --alert-rules FILE           Other limits and rules of alerts, read anew when the file changes (docs/panel.md)
+      --job-trace FILE|URL         On a manager: write the events of jobs as lines of JSON, or to postgres://… (docs/jobs.md)
       --panel-listen ADDRESS       Serve the panel there, too; see `gantry panel`. Other machines need --panel-tls-cert and
                                    --panel-tls-key; --panel-htpasswd FILE has users, as htpasswd -B writes them
 

@@ -48,7 +48,7 @@ pub async fn follow_all(daemon: Arc<Daemon>, stop: CancellationToken) {
         let leads = daemon.cluster.raft_state().is_some_and(|raft| raft.leads);
         if let Some(state) = daemon.cluster.known_state() {
             updates.0.retain(|id, _| state.services().contains(id.as_str()));
-            for service in state.services().iter() {
+            for service in state.standing_services() {
                 // Every manager watches, so that the next leader knows when an update began.
                 if let Some(times) = updates.ended(service, last, now).filter(|_| leads) {
                     tell(service, times);

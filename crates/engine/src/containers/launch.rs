@@ -192,6 +192,7 @@ impl Containers {
             stdin_once: record.spec.stdin_once,
             console_size: record.spec.console_size,
             log,
+            lease: record.spec.leased.then(|| self.context.lease_path()),
         })
     }
 

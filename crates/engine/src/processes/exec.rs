@@ -249,6 +249,7 @@ impl Processes {
         write_json(&document, &process)?;
         let runtime = container.record().spec.runtime.clone();
         let config = MonitorConfig {
+            lease: None,
             id: exec.id.clone(),
             kind: MonitorKind::Exec { container: container.id.to_string(), process: document },
             runtime: self.context.runtime_choice(&runtime)?,

@@ -81,6 +81,9 @@ pub struct Spec {
     pub init: Option<bool>,
     /// Annotations for the runtime.
     pub annotations: BTreeMap<String, String>,
+    /// Whether it is killed when the node's lease runs out, also while no daemon runs.
+    #[serde(skip_serializing_if = "crate::is_zero")]
+    pub leased: bool,
     /// The client's original texts.
     pub written: Written,
 }

@@ -6,6 +6,7 @@ use crate::draft::Draft;
 use crate::object::ClusterNetwork;
 use crate::state::State;
 use crate::subnet::{address_of, hosts};
+use gantry_model::job;
 use gantry_model::network::IpamConfig;
 use gantry_model::overlay::Subnet;
 use gantry_model::service::{Endpoint, EndpointMode, PortConfig, PublishMode, Service, VirtualIp};
@@ -18,6 +19,13 @@ const DYNAMIC_PORTS: RangeInclusive<u16> = 30000..=32767;
 /// Brings the endpoint of a service up to date with its specification. `Err` says what the service has to
 /// wait for.
 pub fn allocate_endpoint(draft: &mut Draft<'_>, service: &Service) -> Result<(), String> {
+    if job::is_transient(&service.spec) {
+        // Nobody calls it, and a network has fewer addresses than it may have jobs.
+        if service.endpoint != Endpoint::default() {
+            draft.put_service(Service { endpoint: Endpoint::default(), ..service.clone() });
+        }
+        return Ok(());
+    }
     let spec = service.spec.endpoint_spec.clone().unwrap_or_default();
     let ports = numbered_ports(&draft.state, service, &spec.ports)?;
     let mut virtual_ips = Vec::new();

@@ -19,7 +19,7 @@ pub type Front = BTreeMap<String, Shared<FrontService>>;
 
 /// The front door, made from a state alone.
 pub fn whole(state: &State) -> Front {
-    let services = state.services().iter().map(AsRef::as_ref);
+    let services = state.standing_services().map(AsRef::as_ref);
     services.filter_map(|service| Some((service.id.to_string(), fronted(state, service)?.into()))).collect()
 }
 

@@ -46,7 +46,7 @@ pub fn ingress(state: &State) -> Option<IngressState> {
         .collect();
     nodes.sort_unstable_by_key(|node| node.index);
     let mut ports: Vec<IngressPort> =
-        state.services().iter().flat_map(|service| ingress_ports(state, service)).collect();
+        state.standing_services().flat_map(|service| ingress_ports(state, service)).collect();
     ports.sort_unstable_by_key(|port| (port.published, port.protocol));
     Some(IngressState { vni: MESH_VNI, nodes, ports })
 }

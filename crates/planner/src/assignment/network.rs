@@ -8,6 +8,7 @@ use crate::scale::sleeps;
 use crate::state::State;
 use crate::subnet::address_of;
 use gantry_model::id::{NetworkId, NodeId, ServiceId};
+use gantry_model::job;
 use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::{OverlayEndpoint, OverlayNetwork, ServiceVip};
 use gantry_model::service::Service;
@@ -86,7 +87,7 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
         return None;
     }
     let (id, spec) = (&network.network.id, &network.network.spec);
-    let services = state.services().iter().filter_map(|service| service_vip(state, service, network));
+    let services = state.standing_services().filter_map(|service| service_vip(state, service, network));
     let mut services: Vec<Shared<ServiceVip>> = services.map(Shared::from).collect();
     services.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     let taken = names_of_services(&services);
@@ -277,7 +278,7 @@ fn aliases_in(state: &State, service: &Service, network: &ClusterNetwork) -> Opt
 /// A service as it is seen in a network; `None` if it is not in it.
 fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Option<ServiceVip> {
     let id = &network.network.id;
-    let aliases = aliases_in(state, service, network)?;
+    let aliases = aliases_in(state, service, network).filter(|_| !job::is_transient(&service.spec))?;
     let vips = service.endpoint.virtual_ips.iter().filter(|vip| vip.network_id == *id);
     let (mut backends, mut starting, mut leaving) = (Vec::new(), Vec::new(), Vec::new());
     let mut lingering = Vec::new();

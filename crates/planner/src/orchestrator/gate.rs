@@ -7,7 +7,7 @@ use crate::draft::Draft;
 use crate::index::is_placed;
 use gantry_model::id::ServiceId;
 use gantry_model::service::Service;
-use gantry_model::task::Task;
+use gantry_model::task::{Task, TaskState};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -25,11 +25,32 @@ pub fn open_gates(draft: &mut Draft<'_>) {
         let goal = goal(&service);
         let leaving = leaving(draft, &service);
         for task in gated {
-            if time_has_come(draft, &task) && !slot_is_busy(draft, &task, &leaving) {
+            if time_has_come(draft, &task)
+                && !slot_is_busy(draft, &task, &leaving)
+                && (!task.spec.singleton || clear_slot(draft, &task))
+            {
                 draft.desire(&task, goal);
             }
         }
     }
+}
+
+/// Stops the other tasks in the slot of a singleton once this one is prepared. Returns whether none of them can run any more.
+/// One on a lost node counts until its lease has run out.
+fn clear_slot(draft: &mut Draft<'_>, task: &Task) -> bool {
+    let may_run = |other: &&Arc<Task>| {
+        slot_of(other) == slot_of(task)
+            && other.desired_state > TaskState::Ready
+            && !other.status.state.is_terminal()
+    };
+    let mut others: Vec<Arc<Task>> =
+        draft.state.tasks_of_service(&task.service_id).filter(may_run).cloned().collect();
+    // One from before the service became a singleton has no lease that could run out.
+    others.retain(|other| other.spec.singleton || !is_placed(other) || !is_lost(draft, &other.node_id));
+    if task.status.state >= TaskState::Ready {
+        others.iter().for_each(|other| draft.desire(other, TaskState::Shutdown));
+    }
+    others.is_empty()
 }
 
 fn leaving(draft: &Draft<'_>, service: &Service) -> Leaving {

@@ -18,7 +18,7 @@ const HISTORY: i64 = 5;
 const ORPHANED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Gives up the tasks of nodes that were removed, or have been down for a day. Nobody will ever report their
-/// end.
+/// end. Those of singletons are given up by [`crate::lease`].
 pub fn bury_orphans(draft: &mut Draft<'_>) {
     let mut gone = Vec::new();
     for id in Arc::clone(&draft.state.indexes.silent).iter() {
@@ -30,7 +30,7 @@ pub fn bury_orphans(draft: &mut Draft<'_>) {
     }
     for node in gone {
         let tasks: Vec<Arc<Task>> = draft.state.tasks_of_node(&node).cloned().collect();
-        for task in tasks.iter().filter(|task| !task.status.state.is_terminal()) {
+        for task in tasks.iter().filter(|task| !task.status.state.is_terminal() && !task.spec.singleton) {
             draft.observe(&task.id, TaskState::Orphaned, "orphaned", "the task's node is gone");
         }
     }
@@ -69,7 +69,17 @@ pub fn reap_history(draft: &mut Draft<'_>, service: &Service) {
 
 /// Removes the tasks of a deleted service.
 pub fn reap_removed_service(draft: &mut Draft<'_>, service: &ServiceId) {
-    let tasks: Vec<Arc<Task>> = draft.state.tasks_of_service(service).cloned().collect();
+    remove(draft, service, |_| true);
+}
+
+/// Removes the tasks that a service had before it became a transient job.
+pub fn reap_standing(draft: &mut Draft<'_>, service: &ServiceId) {
+    remove(draft, service, |task| task.work.is_none());
+}
+
+fn remove(draft: &mut Draft<'_>, service: &ServiceId, which: fn(&Task) -> bool) {
+    let tasks: Vec<Arc<Task>> =
+        draft.state.tasks_and_calls(service).filter(|task| which(task)).cloned().collect();
     for task in tasks {
         draft.desire(&task, TaskState::Remove);
     }
@@ -87,7 +97,7 @@ pub fn reap_attachments(draft: &mut Draft<'_>) {
 fn remove_ended(draft: &mut Draft<'_>, service: &ServiceId) {
     let done: Vec<Arc<Task>> = draft
         .state
-        .tasks_of_service(service)
+        .tasks_and_calls(service)
         .filter(|task| task.desired_state == TaskState::Remove && has_ended(task))
         .cloned()
         .collect();

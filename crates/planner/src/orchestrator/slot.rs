@@ -116,14 +116,15 @@ pub fn wanted(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete
 }
 
-/// The slots of a service, without the tasks that are to be removed.
+/// The slots of a service, without the tasks that are to be removed, and without those of runs.
 pub fn slots_of(
     draft: &Draft<'_>,
     service: &ServiceId,
     key: fn(&Task) -> SlotKey,
 ) -> BTreeMap<SlotKey, Slot> {
     let mut slots: BTreeMap<SlotKey, Slot> = BTreeMap::new();
-    for task in draft.state.tasks_of_service(service).filter(|task| task.desired_state < TaskState::Remove) {
+    let counts = |task: &&Arc<Task>| task.desired_state < TaskState::Remove && task.work.is_none();
+    for task in draft.state.tasks_of_service(service).filter(counts) {
         slots.entry(key(task)).or_default().tasks.push(Arc::clone(task));
     }
     let service = draft.state.service(service);
@@ -207,38 +208,45 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
     };
     let goal = goal(service);
     let (desired_state, start_after) = match start {
-        Start::Now => (goal, None),
-        Start::AfterOthers => (TaskState::Ready, None),
+        Start::Now if !service.spec.task_template.singleton => (goal, None),
+        Start::Now | Start::AfterOthers => (TaskState::Ready, None),
         Start::After(delay) => (TaskState::Ready, Some(draft.now.after(delay))),
     };
-    let spec = draft.template(service);
     // What follows a failure, maybe days later, is no work of the request.
     let is_first =
         slot.is_none_or(|slot| slot.tasks().iter().all(|task| task.spec_version != service.spec_version));
     let task = Task {
-        id: draft.ids.task(),
         created_at: Some(created),
+        slot: slot_number,
+        node_id,
+        desired_state,
+        start_after,
+        trace: if is_first { service.trace.clone() } else { String::new() },
+        ..new_task(draft, service)
+    };
+    draft.put_task(task);
+}
+
+/// A task of a service that has neither a slot nor a goal yet.
+pub fn new_task(draft: &mut Draft<'_>, service: &Service) -> Task {
+    Task {
+        id: draft.ids.task(),
+        created_at: Some(draft.now),
         updated_at: Some(draft.now),
-        spec,
+        spec: draft.template(service),
         spec_version: service.spec_version,
         job_iteration: service.job_status.as_ref().map(|status| status.job_iteration),
         service_id: service.id.clone(),
         service_name: service.spec.name.clone(),
         service_labels: service.spec.labels.clone(),
-        slot: slot_number,
-        node_id,
         status: TaskStatus {
             timestamp: Some(draft.now),
             message: "created".to_owned(),
             ..TaskStatus::default()
         },
-        desired_state,
         host_ports: host_ports(service),
-        start_after,
-        trace: if is_first { service.trace.clone() } else { String::new() },
         ..Task::default()
-    };
-    draft.put_task(task);
+    }
 }
 
 /// When a new task may start.

@@ -177,7 +177,7 @@ impl<'s> Seen<'s> {
     /// How many tasks of a service are meant to run on it.
     fn count_of(self, service: &ServiceId) -> u64 {
         let counts = |task: &&std::sync::Arc<Task>| {
-            task.service_id == *service && holds_resources(task) && is_live(task)
+            task.service_id == *service && task.call().is_none() && holds_resources(task) && is_live(task)
         };
         u64::try_from(self.state.tasks_of_node(&self.node.id).filter(counts).count()).unwrap_or(u64::MAX)
     }

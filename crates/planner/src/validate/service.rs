@@ -1,7 +1,6 @@
 //! Checks of services.
 
-use super::refusal::is_taken;
-use super::{Invalid, check_dns_name, spec};
+use super::{Invalid, check_dns_name, job, spec};
 use crate::allocator::{is_of_node, network_of};
 use crate::constraint::Constraints;
 use crate::find;
@@ -33,6 +32,7 @@ pub fn service_spec(
     check_name_is_free(state, &wanted, existing)?;
     check_mode(wanted.mode)?;
     check_labels(&wanted)?;
+    job::check(state, &mut wanted)?;
     // The networks stay where the client gave them, beside the template or in it, because it looks for them
     // there.
     wanted.networks = wanted.networks.filter(|networks| !networks.is_empty());
@@ -85,8 +85,9 @@ fn networks_of(wanted: &ServiceSpec) -> &[NetworkAttachmentConfig] {
 }
 
 /// Checks that a service can return to its previous specification. Another service may have published one of
-/// its ports meanwhile.
+/// its ports meanwhile, or may follow it now.
 pub fn returned_spec(state: &State, previous: &ServiceSpec, service: &Service) -> Result<(), Invalid> {
+    job::check(state, &mut previous.clone())?;
     check_ports_are_free(state, previous.ports(), Some(service))
 }
 
@@ -99,7 +100,7 @@ fn check_name_is_free(
         if existing.spec.name != wanted.name {
             return spec("renaming services is not supported");
         }
-    } else if is_taken(&wanted.name, state.services().iter().map(|known| &known.spec.name)) {
+    } else if !state.indexes.service_names.get(&wanted.name).is_empty() {
         return Err(Invalid::NameConflict { kind: "service", name: wanted.name.clone() });
     }
     Ok(())
@@ -218,7 +219,7 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
     let preferences = descriptors.filter(|descriptor| !is_spread(descriptor)).map(|descriptor| {
         format!("placement preference {descriptor:?} has no effect: tasks are spread over node.labels.* and engine.labels.* only")
     });
-    preferences.chain(unanswered_ports(state, wanted)).collect()
+    preferences.chain(unanswered_ports(state, wanted)).chain(job::warnings(state, wanted)).collect()
 }
 
 /// Containers with an address of the LAN reply directly, with that address, and not through the node that got

@@ -13,10 +13,10 @@ use gantry_model::service::{
 use gantry_model::task::TaskState;
 use std::collections::BTreeMap;
 
-struct Dice(u64);
+pub struct Dice(pub u64);
 
 impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
+    pub fn roll(&mut self, sides: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % sides
     }
@@ -142,7 +142,7 @@ fn run(seed: u64, nodes: usize, seconds: usize) {
 
 /// How many runs to make. For a longer search:
 /// `GANTRY_SEEDS=1000 cargo test -p gantry-planner small_clusters`.
-fn seeds() -> u64 {
+pub fn seeds() -> u64 {
     std::env::var("GANTRY_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(30)
 }
 

@@ -202,11 +202,9 @@ impl World {
         let mut running: BTreeMap<Slot, Vec<&Arc<Task>>> = BTreeMap::new();
         for (node, agent) in self.agents.iter().filter(|(_, agent)| !agent.cut_off) {
             for (id, state) in &agent.containers {
-                if let Some(task) = self
-                    .state
-                    .task(id)
-                    .filter(|task| *state == TaskState::Running && !task.service_id.is_empty())
-                {
+                if let Some(task) = self.state.task(id).filter(|task| {
+                    *state == TaskState::Running && !task.service_id.is_empty() && task.work.is_none()
+                }) {
                     let node = (task.slot == 0).then(|| node.clone());
                     running.entry((task.service_id.clone(), task.slot, node)).or_default().push(task);
                 }

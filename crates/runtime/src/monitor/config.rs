@@ -28,6 +28,9 @@ pub struct MonitorConfig {
     /// Where output is kept; none keeps nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogConfig>,
+    /// The file of the lease without which the container must not run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<PathBuf>,
 }
 
 /// What the monitor stays with.

@@ -17,7 +17,7 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fs::{Mode, OFlags},
     net::{SocketFlags, SocketType},
-    process::WaitOptions,
+    process::{Pid, Signal, WaitOptions},
 };
 
 use super::{
@@ -25,6 +25,7 @@ use super::{
     clients::{ClientId, Clients},
     frame::{self, FrameKind, Subscription},
     json_file::JsonFile,
+    lease::{Lease, RAN_OUT},
     report::{CONFIGURED, START_ORDER},
     stdio::{Read, Streams},
     subject::{self, Subject},
@@ -91,6 +92,7 @@ pub fn run(folder: &Path, start: Start) -> Result<i32> {
     let started_at = String::new();
     let mut monitor = Monitor {
         folder: folder.to_owned(),
+        lease: config.lease.clone().map(Lease::new),
         config,
         signals,
         listener,
@@ -157,6 +159,8 @@ fn leave_engine() {
 enum Phase {
     Created,
     Running,
+    /// It was killed, because the lease has run out.
+    Fenced,
 }
 
 /// What an event is about.
@@ -173,6 +177,7 @@ enum Source {
 struct Monitor {
     folder: PathBuf,
     config: MonitorConfig,
+    lease: Option<Lease>,
     signals: SignalFd,
     listener: OwnedFd,
     subject: Subject,
@@ -192,7 +197,8 @@ struct Monitor {
 impl Monitor {
     fn serve(&mut self) -> Result<i32> {
         loop {
-            let pause = [self.clients.give_up_slow(Instant::now()), self.children_heard_for()];
+            let pause =
+                [self.clients.give_up_slow(Instant::now()), self.children_heard_for(), self.watch_lease()];
             let pause = pause.into_iter().flatten().min();
             self.forget_gone();
             for (source, flags) in self.wait(pause)? {
@@ -208,6 +214,18 @@ impl Monitor {
                 return Ok(0);
             }
         }
+    }
+
+    /// Kills a container whose lease has run out. Returns when to look again.
+    fn watch_lease(&mut self) -> Option<Duration> {
+        let left = self.lease.as_mut().filter(|_| self.phase == Phase::Running)?.left();
+        if left.is_none() {
+            self.phase = Phase::Fenced;
+            // It is not reaped yet, so the number is still its own. Its end is noticed like any other.
+            let _ =
+                Pid::from_raw(self.subject.pid()).map(|pid| rustix::process::kill_process(pid, Signal::KILL));
+        }
+        left
     }
 
     /// Whether remaining children of an exec may still write: those of `program &` and `> >(tee log)` outlive
@@ -306,7 +324,11 @@ impl Monitor {
         }
         self.hear_everyone();
         self.started_at = clock::now();
-        match self.subject.start(&mut self.streams, &self.config) {
+        let started = match self.lease.as_mut().is_some_and(|lease| lease.left().is_none()) {
+            true => Err(std::io::Error::other(RAN_OUT)).act(|| "start the program".to_owned()),
+            false => self.subject.start(&mut self.streams, &self.config),
+        };
+        match started {
             Ok(()) => {
                 let pid = self.subject.is_exec().then(|| self.subject.pid());
                 report(&Report::Started { pid });
@@ -453,7 +475,7 @@ impl Monitor {
             started_at: self.started_at.clone(),
             finished_at: clock::now(),
             dropped_log_lines,
-            error: None,
+            error: (self.phase == Phase::Fenced && ended.signal().is_some()).then(|| RAN_OUT.to_owned()),
         };
         self.remember(&status);
         if let Err(error) = self.subject.clean_up() {

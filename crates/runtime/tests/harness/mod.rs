@@ -224,6 +224,7 @@ impl Sandbox {
     /// A configuration for a monitor of the container.
     pub fn monitor_config(&self) -> MonitorConfig {
         MonitorConfig {
+            lease: None,
             id: self.id.clone(),
             kind: MonitorKind::Container { bundle: self.bundle(), rootfs: None },
             runtime: RuntimeChoice::Own { root: self.root() },

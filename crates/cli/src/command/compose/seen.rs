@@ -1,6 +1,6 @@
 //! What the managers know of one service: how many of its containers run, have ended, or can't run.
 
-use crate::command::service::converge::is_current;
+use crate::command::service::converge::{is_current, is_transient};
 use crate::json::At;
 use gantry_model::service::{RestartCondition, ServiceSpec};
 use serde_json::Value;
@@ -17,6 +17,8 @@ const ALIVE: [&str; 2] = ["starting", "running"];
 pub struct Seen {
     /// Whether each node has one container.
     pub is_by_node: bool,
+    /// Whether it is a job that gets its containers when a run is due.
+    pub is_scheduled: bool,
     /// How many containers it shall have.
     pub wanted: usize,
     /// How many have started; they may not be healthy yet.
@@ -51,6 +53,9 @@ impl Seen {
     /// Reads a service and its tasks.
     pub fn of(service: &Value, tasks: &[&Value]) -> Seen {
         let mode = service.at("Spec.Mode");
+        if is_transient(service) && mode.at("Replicated.Replicas").as_u64() != Some(0) {
+            return Seen { is_scheduled: true, ..Seen::default() };
+        }
         let by_node = !mode.at("Global").is_null() || !mode.at("GlobalJob").is_null();
         let current: Vec<&Value> = tasks.iter().copied().filter(|task| is_current(task, service)).collect();
         let mut newest: BTreeMap<String, &Value> = BTreeMap::new();
@@ -85,6 +90,7 @@ impl Seen {
         let never = service.text("Spec.TaskTemplate.RestartPolicy.Condition") == "none";
         Seen {
             is_by_node: by_node,
+            is_scheduled: false,
             wanted,
             started: count(&ALIVE),
             running: count(&["running"]),
@@ -162,6 +168,7 @@ impl Seen {
         let Seen { wanted, running, ended, .. } = self;
         let why = if self.why.is_empty() { String::new() } else { format!(" ({})", self.why) };
         match () {
+            () if self.is_scheduled => "waits for its runs (gantry job ls)".to_owned(),
             () if self.is_updating => format!("updating{why}"),
             () if *wanted == 0 && self.leaving > 0 => "stopping".to_owned(),
             () if *wanted == 0 => "stopped".to_owned(),

@@ -67,6 +67,9 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
     let mut stable_since: Option<Instant> = None;
     loop {
         let service = context.client.get(format!("/services/{}", segment(id))).await?;
+        if is_transient(&service) {
+            return Ok(());
+        }
         let progress = read(&service, context).await?;
         view.show(&progress);
         let update = Update::of(&service);
@@ -156,6 +159,11 @@ async fn read(service: &Value, context: &Context) -> Result<Progress> {
         Vec::new()
     };
     Ok(progress(service, tasks.list(""), &up))
+}
+
+/// Whether a service is a job without containers between its runs. Then there is nothing to wait for.
+pub fn is_transient(service: &Value) -> bool {
+    super::update::read_spec(service).is_ok_and(|spec| gantry_model::job::is_transient(&spec))
 }
 
 /// Whether a task has the present specification of its service. If an update does not change the template, the tasks stay

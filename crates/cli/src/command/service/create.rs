@@ -93,13 +93,17 @@ pub struct Arguments {
 
 /// Creates a service, prints its id, and waits until it runs.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let mut spec = spec(&arguments)?;
+    create(spec(&arguments)?, &arguments, context).await
+}
+
+/// The same with a specification that was made from the arguments.
+pub async fn create(mut spec: ServiceSpec, arguments: &Arguments, context: &Context) -> Result<()> {
     if let Some(container) = &mut spec.task_template.container_spec {
         container.secrets = files::secrets(&arguments.secret, context).await?;
         container.configs = files::configs(&arguments.config, context).await?;
     }
     if !arguments.settings.no_resolve_image {
-        resolve::pin(&mut spec.task_template, context).await?;
+        resolve::pin(&mut spec, context).await?;
     }
     let image = arguments.image_and_command.first().map(String::as_str).unwrap_or_default();
     let auth =
@@ -169,7 +173,8 @@ fn all<T>(texts: &[String], parse: impl Fn(&str) -> Result<T>) -> Result<Vec<T>>
     texts.iter().map(|text| parse(text)).collect()
 }
 
-fn spec(arguments: &Arguments) -> Result<ServiceSpec> {
+/// What the arguments ask for.
+pub fn spec(arguments: &Arguments) -> Result<ServiceSpec> {
     let dns = DnsConfig {
         nameservers: arguments.dns.clone(),
         search: arguments.dns_search.clone(),

@@ -36,14 +36,14 @@ async fn network_names(service: &Value, context: &Context) -> Vec<String> {
 
 /// Lines with a label and a value. Lines without a value are left out.
 #[derive(Default)]
-struct Lines(String);
+pub(crate) struct Lines(pub String);
 
 impl Lines {
     fn head(&mut self, label: &str) {
         self.0.push_str(&format!("{label}:\n"));
     }
 
-    fn add(&mut self, label: &str, value: impl Into<String>) {
+    pub fn add(&mut self, label: &str, value: impl Into<String>) {
         let value = value.into();
         if !value.is_empty() {
             self.0.push_str(&format!("{:<20}{value}\n", format!("{label}:")));
@@ -99,7 +99,7 @@ fn words(value: &Value, path: &str) -> String {
     value.list(path).iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")
 }
 
-fn placement(lines: &mut Lines, placement: &Value) {
+pub(crate) fn placement(lines: &mut Lines, placement: &Value) {
     lines.add("Constraints", words(placement, "Constraints"));
     let preferences = placement.list("Preferences").iter();
     let spread: Vec<&str> = preferences.map(|p| p.text("Spread.SpreadDescriptor")).collect();
@@ -135,7 +135,7 @@ fn restart(lines: &mut Lines, policy: &Value) {
     lines.duration(" Window", policy.int("Window"));
 }
 
-fn container(lines: &mut Lines, container: &Value) {
+pub(crate) fn container(lines: &mut Lines, container: &Value) {
     lines.head("ContainerSpec");
     lines.add(" Image", container.text("Image"));
     lines.add(" Command", words(container, "Command"));
@@ -155,7 +155,7 @@ fn container(lines: &mut Lines, container: &Value) {
     }
 }
 
-fn resources(lines: &mut Lines, resources: &Value) {
+pub(crate) fn resources(lines: &mut Lines, resources: &Value) {
     for (label, path) in [("Reservations", "Reservations"), ("Limits", "Limits")] {
         let (cpus, memory) = (resources.at(path).int("NanoCPUs"), resources.at(path).int("MemoryBytes"));
         if cpus > 0 || memory > 0 {

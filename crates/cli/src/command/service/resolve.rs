@@ -1,18 +1,22 @@
 //! Pins a service's image to the digest that its registry has now, so that every node runs the same image.
 
 use crate::client::{Call, image_path};
+use crate::command::inspect::{Kind, object};
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::At;
 use gantry_model::digest::Digest;
+use gantry_model::job::is_job;
 use gantry_model::node::NodePlatform;
 use gantry_model::reference::Reference;
-use gantry_model::service::TaskSpec;
+use gantry_model::service::ServiceSpec;
 use serde_json::Value;
 
 /// Asks the registry through the daemon, and writes digest and platforms into the template. A registry that
 /// does not answer is no error: the nodes may have the image, or reach a registry that this node cannot.
-pub async fn pin(template: &mut TaskSpec, context: &Context) -> Result<()> {
+/// A job may not run before the night, so it gets this manager's image then, which the nodes can fetch.
+pub async fn pin(spec: &mut ServiceSpec, context: &Context) -> Result<()> {
+    let (is_job, template) = (is_job(spec), &mut spec.task_template);
     let Some(container) = template.container_spec.as_mut() else { return Ok(()) };
     let Ok(reference) = Reference::parse(&container.image) else { return Ok(()) };
     if reference.digest().is_some() {
@@ -21,6 +25,10 @@ pub async fn pin(template: &mut TaskSpec, context: &Context) -> Result<()> {
     let path = format!("/distribution/{}/json", image_path(&container.image));
     let auth = context.config()?.header_for(&container.image)?;
     let Ok(answer) = context.client.json(Call::get(path).header_option("X-Registry-Auth", auth)).await else {
+        if is_job && let Ok(image) = object(Kind::Image, &container.image, false, context).await {
+            container.image_id = image.text("Id").to_owned();
+            return Ok(());
+        }
         eprintln!(
             "image {0} could not be accessed on a registry to record its digest. Each node will access {0} independently, possibly leading to different nodes running different versions of the image.",
             container.image
@@ -29,6 +37,7 @@ pub async fn pin(template: &mut TaskSpec, context: &Context) -> Result<()> {
     };
     if let Some(pinned) = pinned(&reference, &answer) {
         container.image = pinned;
+        container.image_id.clear();
         template.placement.platforms = platforms(&answer);
     }
     Ok(())

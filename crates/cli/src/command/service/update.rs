@@ -139,15 +139,28 @@ pub struct Arguments {
     #[arg(long)]
     ulimit_rm: Vec<String>,
     /// Service
-    service: String,
+    pub service: String,
 }
 
 /// Changes a service, and waits until the change is complete.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    update(&arguments, async |_| Ok(()), context).await
+}
+
+/// The same, with more changes than the arguments have.
+pub async fn update(
+    arguments: &Arguments,
+    more: impl AsyncFnOnce(&mut ServiceSpec) -> Result<()>,
+    context: &Context,
+) -> Result<()> {
     let current = object(Kind::Service, &arguments.service, false, context).await?;
     let mut spec = read_spec(&current)?;
-    apply(&arguments, &mut spec)?;
+    apply(arguments, &mut spec)?;
+    more(&mut spec).await?;
     if let Some(container) = &mut spec.task_template.container_spec {
+        if current.text("Spec.TaskTemplate.ContainerSpec.Image") != container.image {
+            container.image_id.clear();
+        }
         container.secrets.retain(|s| !arguments.secret_rm.contains(&s.secret_name));
         for secret in files::secrets(&arguments.secret_add, context).await? {
             container.secrets.retain(|s| s.file != secret.file);
@@ -159,9 +172,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             container.configs.push(config);
         }
     }
-    change_networks(&arguments, &mut spec.task_template.networks, context).await?;
+    change_networks(arguments, &mut spec.task_template.networks, context).await?;
     if arguments.image.is_some() && !arguments.settings.no_resolve_image {
-        resolve::pin(&mut spec.task_template, context).await?;
+        resolve::pin(&mut spec, context).await?;
     }
     let image = spec.task_template.container_spec.as_ref().map(|c| c.image.clone()).unwrap_or_default();
     let auth =

@@ -3,20 +3,20 @@
 
 use gantry_model::service::{ContainerSpec, PortConfig, Service, ServiceMode, ServiceSpec};
 
-/// Shows the number of tasks that the scaler wants in place of the user's. Such a client waits until there are as many as it
+/// Shows the number of tasks that the service keeps now in place of the user's. Such a client waits until there are as many as it
 /// reads there.
 pub fn show_scale(service: &mut Service) {
-    if let (Some(scale), ServiceMode::Replicated { replicas }) = (&service.scale, &mut service.spec.mode) {
-        *replicas = scale.replicas;
+    if let (Some(kept), ServiceMode::Replicated { replicas }) = (service.replicas(), &mut service.spec.mode) {
+        *replicas = kept;
     }
 }
 
 /// Gives a specification from such a client the settings that the service has now.
 pub fn complete(spec: &mut ServiceSpec, service: &Service) {
     let now = &service.spec;
-    if let (Some(scale), ServiceMode::Replicated { replicas: old }, ServiceMode::Replicated { replicas }) =
-        (&service.scale, now.mode, &mut spec.mode)
-        && *replicas == scale.replicas
+    if let (Some(kept), ServiceMode::Replicated { replicas: old }, ServiceMode::Replicated { replicas }) =
+        (service.replicas(), now.mode, &mut spec.mode)
+        && *replicas == kept
     {
         *replicas = old;
     }

@@ -1,0 +1,174 @@
+//! Jobs: how punctually they start, beside Debian's cron with `docker run`, and what a hundred thousand cost while they rest.
+
+use super::dockerd::Dockerd;
+use super::services::cost;
+use super::{api, engine, memory, table, timed};
+use crate::nodes::{IMAGE, Nodes};
+use crate::packages::printed;
+use crate::programs::Programs;
+use crate::witness::Witness;
+use crate::{docker, image, wait};
+use gantry_model::id::ServiceId;
+use gantry_planner::{Change, ClusterRecord, Ids, Object, Planner, State, edit};
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// Starts in each second.
+const RATE: usize = 30;
+const SECONDS: usize = 20;
+const RESTING: usize = 100_000;
+const PATIENCE: Duration = Duration::from_secs(180);
+
+/// Measures and prints the result.
+pub fn run() -> Result<(), String> {
+    let rows = [
+        ("30 a second, evenly", delays(|number| format!("*:*:0.{:03}/1", number * 1000 / RATE), SECONDS)?),
+        ("30 at the same instant, each second", delays(|_| "* * * * * *".to_owned(), SECONDS)?),
+        ("30 at the same instant, once: cron and dockerd", with_cron()?),
+    ];
+    let part = |delays: &[f64], percent: usize| delays[(delays.len() * percent).div_ceil(100) - 1];
+    let row = |(name, delays): &(&str, Vec<f64>)| {
+        let (median, most) = (part(delays, 50), part(delays, 99));
+        let ratio = most / part(&rows[2].1, 99);
+        vec![
+            (*name).to_owned(),
+            delays.len().to_string(),
+            format!("{median:.0}"),
+            format!("{most:.0}"),
+            format!("{ratio:.3}"),
+        ]
+    };
+    println!("from the due time to the first instruction of the program, on three nodes, in ms");
+    table(
+        &["starts", "count", "median", "99 %", "99 %, part of cron's"],
+        &rows.iter().map(row).collect::<Vec<_>>(),
+    );
+    Ok(())
+}
+
+/// The sorted delays of jobs that run every second.
+fn delays(schedule: fn(usize) -> String, seconds: usize) -> Result<Vec<f64>, String> {
+    let (witness, nodes) = (Witness::default(), Nodes::up("bench", 3));
+    (1..=3).for_each(|number| nodes.import_quick_to_stop(number));
+    for number in 0..RATE {
+        let labels = json!({"gantry.job.schedule": schedule(number), "gantry.job.overlap": "allow", "gantry.job.missed": "all"});
+        nodes.docker(1).call(
+            "POST",
+            "services/create",
+            &witness.service(&format!("j{number}"), IMAGE, 0, &labels),
+        )?;
+    }
+    // The first containers of a node make its bridge.
+    let from = Timestamp::now() + SignedDuration::from_secs(5);
+    let counted = from..from + Duration::from_secs(seconds as u64);
+    Ok(gather(RATE * seconds, || {
+        let starts = witness.starts().into_iter().filter_map(|start| Some((start.due?, start.at)));
+        starts.filter(|(due, _)| counted.contains(due)).collect()
+    }))
+}
+
+/// Waits for so many pairs of a due time and a start. Returns their sorted differences in milliseconds.
+fn gather(count: usize, read: impl Fn() -> Vec<(Timestamp, Timestamp)>) -> Vec<f64> {
+    let pairs = wait::until("all have started", PATIENCE, || {
+        std::thread::sleep(Duration::from_secs(1));
+        let pairs = read();
+        if pairs.len() >= count { Ok(pairs) } else { Err(format!("{} of {count}", pairs.len())) }
+    });
+    let mut delays: Vec<f64> =
+        pairs.iter().map(|(due, at)| at.duration_since(*due).as_secs_f64() * 1000.0).collect();
+    delays.sort_by(f64::total_cmp);
+    delays
+}
+
+/// The same for one minute of Debian's cron. It runs in mounts of its own, and sees none of the machine's tables.
+fn with_cron() -> Result<Vec<f64>, String> {
+    let (witness, nodes) = (Witness::default(), Nodes::up("bench", 1));
+    let dockerd =
+        Dockerd::start(&nodes.playground().netns(1).map_err(|e| e.to_string())?, &nodes.registry())?;
+    let (folder, archive) = (nodes.path(""), nodes.path("small.tar"));
+    std::fs::write(&archive, image::sample_rootfs()).map_err(|e| format!("write an image: {e}"))?;
+    engine::import(&dockerd.socket(), &archive, &folder)?;
+    let unpack =
+        "apt-get -qq -o APT::Sandbox::User=root download cron && dpkg -x cron_*.deb tree && mkdir work";
+    printed(Command::new("sh").args(["-c", unpack]).current_dir(&folder));
+    let (client, socket) = (docker::executable(), dockerd.socket());
+    let line = format!(
+        "* * * * * root {client} -H unix://{} run --rm -v {}:/w bench:1 /sample-server work /w 0\n",
+        socket.display(),
+        witness.folder()
+    );
+    let lines = format!("PATH=/usr/local/bin:/usr/bin\n{}", line.repeat(RATE));
+    std::fs::write(folder.join("tree/etc/crontab"), lines).map_err(|e| format!("write a crontab: {e}"))?;
+    let script = "mount -t overlay -o lowerdir=/etc,upperdir=tree/etc,workdir=work none /etc && mkdir -p /etc/cron.d \
+                  && for at in /etc/cron.d /run /var/spool; do mount -t tmpfs -o mode=755 none $at; done \
+                  && mkdir -p /var/spool/cron/crontabs && exec tree/usr/sbin/cron -f";
+    let cron = Command::new("unshare").args(["--mount", "sh", "-c", script]).current_dir(&folder).spawn();
+    let _cron = Programs(vec![cron.map_err(|e| format!("start cron: {e}"))?]);
+    let minute = |at: Timestamp| Timestamp::from_second(at.as_second() / 60 * 60).unwrap_or(at);
+    Ok(gather(RATE, || witness.starts().iter().map(|start| (minute(start.at), start.at)).collect()))
+}
+
+/// One of many jobs with different cron expressions, none of which is due in this month or the next.
+fn resting_job(number: usize) -> Value {
+    let month = (Timestamp::now() + SignedDuration::from_hours(24 * 90)).strftime("%-m");
+    let schedule = format!("{} {} {} {month} *", number % 60, number / 60 % 24, 1 + number / 1440 % 28);
+    let labels = json!({"gantry.job.schedule": schedule, "gantry.job.zone": (["Europe/Berlin", "Asia/Kolkata", "UTC"][number % 3])});
+    json!({"Name": format!("j{number}"), "Labels": labels, "TaskTemplate": {"ContainerSpec": {"Image": IMAGE}}})
+}
+
+/// What jobs cost while none is due.
+pub fn resting() -> Result<(), String> {
+    let first = first_plan()?;
+    let nodes = Nodes::up("bench", 1);
+    let docker = nodes.docker(1);
+    docker.ok(&format!("swarm init --advertise-addr {}", nodes.address(1)));
+    let create =
+        |number| api::call(docker.socket(), "POST", "/services/create", &resting_job(number)).map(drop);
+    let created = timed(|| (0..RESTING).try_for_each(create))?;
+    let rest = |seconds| {
+        cost(&nodes, || {
+            std::thread::sleep(Duration::from_secs(seconds));
+            Ok(())
+        })
+    };
+    // The last snapshot is still being written.
+    rest(10)?;
+    let share = rest(30)?.as_secs_f64() / 30.0;
+    let pids = memory::processes_with(&docker.socket().display().to_string());
+    let megabytes = pids.into_iter().map(memory::private_kib).sum::<u64>() / 1024;
+    nodes.kill_daemon(1);
+    let begun = Instant::now();
+    nodes.start_daemon(1);
+    wait::until("the last job has its time", PATIENCE, || {
+        wait::that(docker.get(&format!("gantry/jobs/j{}", RESTING - 1))?["Next"].is_string(), "")
+    });
+    let rows = [
+        ("created one by one through the API", format!("{created:.0?}")),
+        ("the leader while nothing is due", format!("{:.2} % of a processor, {megabytes} MB", share * 100.0)),
+        ("a new leader's first plan, with all next times", format!("{first:.0?}")),
+        ("from the start of a killed daemon until it has read them all", format!("{:.1?}", begun.elapsed())),
+    ];
+    table(&[&format!("{RESTING} jobs"), ""], &rows.map(|(name, value)| vec![name.to_owned(), value]));
+    Ok(())
+}
+
+/// How long a planner without a memory takes until it knows when to wake for each job.
+fn first_plan() -> Result<Duration, String> {
+    let mut changes = vec![Change::create(Object::Cluster(Box::<ClusterRecord>::default()))];
+    for number in 0..RESTING {
+        let id = ServiceId::parse(&number.to_string()).map_err(|e| e.to_string())?;
+        let spec = serde_json::from_value(resting_job(number)).map_err(|e| e.to_string())?;
+        changes.push(Change::create(Object::Service(Box::new(edit::service_created(id, spec)))));
+    }
+    let (mut state, mut planner, mut ids, now) =
+        (State::default(), Planner::default(), Ids::new([1; 32]), Timestamp::now());
+    while !changes.is_empty() {
+        state.apply(state.index() + 1, now, &changes).map_err(|e| e.to_string())?;
+        changes = planner.plan(&state, now, &mut ids).changes;
+    }
+    timed(|| {
+        gantry_planner::plan(&state, now, &mut ids).wake_at.map(drop).ok_or("no job has a time".to_owned())
+    })
+}

@@ -1,0 +1,117 @@
+//! Jobs while daemons, nodes and paths fail.
+
+use crate::{attempts, begins, create, has, job, ok, runs};
+use acceptance::cluster::SOON;
+use acceptance::nodes::{IMAGE, Nodes};
+use acceptance::suite::Case;
+use acceptance::wait;
+use acceptance::witness::Witness;
+use gantry_model::job::AttemptState::{Interrupted, Running, Succeeded};
+use gantry_model::job::RunState;
+use jiff::{SignedDuration, Timestamp};
+use serde_json::json;
+
+pub const CASES: &[Case<Nodes>] = &[
+    ("shards of a dead node are taken over, and finished ones stay finished", failover),
+    ("a run goes on while its daemon restarts, and a call is made again", restart),
+    ("runs that were due without managers are made up for, or dropped", missed),
+    ("singletons of a node that is cut off end before they start elsewhere", |nodes| {
+        fenced(nodes, || nodes.playground().set_link(3, false).expect("the link"));
+    }),
+    ("singletons of a dead daemon end before they start elsewhere", |nodes| {
+        fenced(nodes, || nodes.kill_daemon(3))
+    }),
+];
+
+fn failover(nodes: &Nodes) {
+    create(
+        nodes,
+        "work",
+        "--shards 6",
+        "echo at work; [ $GANTRY_SHARD -lt 3 -o $GANTRY_ATTEMPT = 2 ] || sleep 600",
+    );
+    ok(nodes, "run -d work");
+    attempts(nodes, "work", 3, Succeeded);
+    let run = attempts(nodes, "work", 3, Running);
+    assert_eq!(run.attempts().filter(|attempt| attempt.node == nodes.hostname(3)).count(), 2);
+    nodes.playground().kill_node(3).expect("the node");
+    assert_eq!(attempts(nodes, "work", 4, Succeeded).attempts().count(), 7);
+    has(&ok(nodes, "history work 1"), &["interrupted", "its node does not answer"]);
+    has(&job(nodes, "logs work").err, &["read the log on node3"]);
+}
+
+fn restart(nodes: &Nodes) {
+    let witness = Witness::default();
+    let there =
+        format!("--constraint node.hostname==node3 --mount type=bind,src={},dst=/w", witness.folder());
+    let work = "echo begun; until [ -e /w/go ]; do sleep 0.1; done; echo ended";
+    create(nodes, "long", &format!("{there} --singleton"), work);
+    create(
+        nodes,
+        "warm",
+        &format!("{there} --resident stdin --restart-delay 0s"),
+        &format!("while read l; do {work}; echo gantry:exit 0; done"),
+    );
+    for name in ["long", "warm"] {
+        ok(nodes, &format!("run -d {name}"));
+        wait::until("it has begun", SOON, || wait::that(ok(nodes, &format!("logs {name}")) == "begun", name));
+    }
+    nodes.kill_daemon(3);
+    std::fs::write(format!("{}/go", witness.folder()), "").expect("the file");
+    nodes.start_daemon(3);
+    assert_eq!(begins(nodes, "long", "succeeded")[0].attempts().count(), 1);
+    assert_eq!(ok(nodes, "logs long"), "begun\nended");
+    has(&begins(nodes, "warm", "succeeded")[0].shards[0].attempts[0].reason, &["has restarted"]);
+}
+
+fn missed(nodes: &Nodes) {
+    let first = Timestamp::now() + SignedDuration::from_secs(6);
+    let times = [0, 1, 2].map(|later| format!("-s {}", first + SignedDuration::from_secs(later))).join(" ");
+    create(nodes, "all", &format!("{times} --missed all"), "true");
+    create(nodes, "last", &times, "true");
+    create(nodes, "drop", &format!("{times} --missed drop --deadline 1s"), "true");
+    (1..=3).for_each(|number| nodes.kill_daemon(number));
+    wait::until("the times have passed", SOON, || {
+        wait::that(Timestamp::now().duration_since(first).as_secs() > 3, "")
+    });
+    (1..=3).for_each(|number| nodes.start_daemon(number));
+    begins(nodes, "all", "succeeded succeeded succeeded");
+    begins(nodes, "last", "skipped succeeded");
+    runs(nodes, "drop", "one record stands for all", |runs| {
+        runs.len() == 1 && runs[0].state == RunState::Missed
+    });
+}
+
+fn fenced(nodes: &Nodes, fault: impl FnOnce()) {
+    let witness = Witness::default();
+    let others = |availability: &str| {
+        ["node1", "node2"]
+            .map(|node| nodes.docker(1).ok(&format!("node update --availability {availability} {node}")))
+    };
+    let started = |count| {
+        wait::until("all have started", SOON * 2, || {
+            wait::that(witness.starts().len() == count, format!("{:?}", witness.starts()))
+        })
+    };
+    others("pause");
+    for (name, labels) in [
+        ("service", json!({"gantry.singleton": "true"})),
+        ("single", json!({"gantry.singleton": "true", "gantry.job.schedule": "@every 1s"})),
+        ("plain", json!({"gantry.job.schedule": "@every 1s"})),
+    ] {
+        nodes
+            .docker(1)
+            .call("POST", "services/create", &witness.service(name, IMAGE, 600_000, &labels))
+            .expect("a service");
+    }
+    started(3);
+    others("active");
+    fault();
+    started(6);
+    // The job without a lease shows that the witness would see it.
+    let twice: Vec<String> =
+        witness.starts().into_iter().filter(|start| start.is_twice).map(|start| start.job).collect();
+    assert_eq!(twice, ["plain"]);
+    let first = &begins(nodes, "single", "running")[0].shards[0].attempts[0];
+    assert!(first.state == Interrupted && first.reason.contains("lease"), "{first:?}");
+}

@@ -1,0 +1,89 @@
+//! `gantry job pause`, `resume`, `stop` and `rm`
+
+use super::{path, run};
+use crate::client::{Call, Query};
+use crate::command::each::each;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::table;
+use clap::Args;
+use gantry_model::job::Run;
+
+/// Arguments of `pause` and `resume`.
+#[derive(Debug, Args)]
+pub struct Names {
+    /// Jobs
+    #[arg(required = true, value_name = "JOB")]
+    jobs: Vec<String>,
+}
+
+/// Arguments of `rm`.
+#[derive(Debug, Args)]
+pub struct Remove {
+    /// Remove a job although others follow it
+    #[arg(short, long)]
+    force: bool,
+    #[command(flatten)]
+    names: Names,
+}
+
+/// Arguments of `stop`.
+#[derive(Debug, Args)]
+pub struct Stop {
+    /// Do not wait until the containers have ended
+    #[arg(short, long)]
+    detach: bool,
+    /// Job
+    job: String,
+    /// Number of a run [default: all open runs]
+    run: Option<u64>,
+}
+
+/// Sends the same request to each job.
+pub async fn ask(names: Names, action: &str, context: &Context) -> Result<()> {
+    each(&names.jobs, async |name| {
+        context.client.post(path(name, action), Query::new()).await?;
+        Ok(Some(name.to_owned()))
+    })
+    .await
+}
+
+/// Removes each job. One that others follow waits until these are gone, if they are named, too.
+pub async fn remove(arguments: Remove, context: &Context) -> Result<()> {
+    let remove = async |name: &str| {
+        context
+            .client
+            .act(Call::delete(path(name, "")).query(Query::new().flag("force", arguments.force)))
+            .await?;
+        Ok::<_, Error>(Some(name.to_owned()))
+    };
+    let mut left = arguments.names.jobs;
+    loop {
+        let before = left.len();
+        for name in std::mem::take(&mut left) {
+            match remove(&name).await {
+                Ok(_) => table::line(&name),
+                Err(_) => left.push(name),
+            }
+        }
+        if left.len() == before {
+            return each(&left, remove).await;
+        }
+    }
+}
+
+/// Stops runs, and prints their numbers.
+pub async fn stop(arguments: Stop, context: &Context) -> Result<()> {
+    let call = Call::post(path(&arguments.job, "/stop")).query(Query::new().option("run", arguments.run));
+    let runs: Vec<Run> = context.client.json(call).await?;
+    if runs.is_empty() {
+        eprintln!("job {} has no such run that is open", arguments.job);
+    }
+    for stopped in runs {
+        if !arguments.detach {
+            run::ended(&stopped, context).await?;
+        }
+        table::line(&stopped.number.to_string());
+    }
+    Ok(())
+}

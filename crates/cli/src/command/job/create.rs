@@ -1,0 +1,39 @@
+//! `gantry job create`
+
+use super::settings::{JobSettings, with_flags};
+use crate::command::compose::project::ensure_cluster;
+use crate::command::service::create;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use clap::Args;
+use gantry_model::job::is_transient;
+use gantry_model::service::ServiceMode;
+
+/// Arguments.
+#[derive(Debug, Args)]
+#[group(skip)]
+pub struct Arguments {
+    #[command(flatten)]
+    settings: JobSettings,
+    /// Give each run one shard on each node
+    #[arg(long, help_heading = "Runs", conflicts_with_all = ["shards", "replicas", "mode"])]
+    each_node: bool,
+    #[command(flatten, next_help_heading = "Containers")]
+    service: create::Arguments,
+}
+
+/// Creates a job, and prints its id. A machine that is in no cluster becomes one of its own.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let mut spec = create::spec(&arguments.service)?;
+    if arguments.each_node {
+        spec.mode = ServiceMode::Global;
+    }
+    ensure_cluster(context).await?;
+    arguments.settings.apply(&mut spec, context).await.map_err(with_flags)?;
+    if is_transient(&spec) && spec.task_template.restart_policy.is_some() {
+        return Err(Error::invalid(
+            "the flags --restart-* have no effect on a job: use --retries and --backoff",
+        ));
+    }
+    create::create(spec, &arguments.service, context).await.map_err(with_flags)
+}

@@ -1,0 +1,65 @@
+//! `gantry job inspect`
+
+use super::{list, local};
+use crate::command::inspect::{self, Kind, Typed};
+use crate::command::service::inspect::{Lines, container, placement, resources};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::json::At;
+use crate::table;
+use gantry_model::duration;
+use gantry_model::job::{Job, Resident};
+use serde::Deserialize;
+
+/// Prints jobs as JSON, or in words with `--pretty`.
+pub async fn run(arguments: Typed, context: &Context) -> Result<()> {
+    if !arguments.pretty {
+        return inspect::typed(arguments, Kind::Job, context).await;
+    }
+    for name in &arguments.names {
+        let read = inspect::object(Kind::Job, name, false, context).await?;
+        let job = Job::deserialize(&read)
+            .map_err(|source| Error::Answer { act: format!("read job {name}"), source })?;
+        let (mut lines, task) = (settings(&job), read.at("Spec.TaskTemplate"));
+        placement(&mut lines, task.at("Placement"));
+        container(&mut lines, task.at("ContainerSpec"));
+        resources(&mut lines, task.at("Resources"));
+        table::out(&lines.0);
+    }
+    Ok(())
+}
+
+fn settings(job: &Job) -> Lines {
+    let (mut lines, spec) = (Lines::default(), &job.settings);
+    lines.add("ID", job.id.as_str());
+    lines.add("Name", &job.name);
+    lines.add("State", job.state.as_str());
+    lines.add("Trouble", list::trouble(job));
+    lines.add("When", list::when(spec));
+    lines.add(" Zone", &spec.zone);
+    lines.add(" Last run", list::last(job));
+    lines.add(" Next run", local(job.next, &spec.zone));
+    lines.add("Overlap", spec.overlap.as_str());
+    lines.add("Missed", format!("{}, within {}", spec.missed, duration::format(spec.deadline)));
+    lines.add("Retries", format!("{}, the first after {}", spec.retries, duration::format(spec.backoff)));
+    lines.add(
+        "Timeout",
+        if spec.timeout.is_zero() { "none".to_owned() } else { duration::format(spec.timeout) },
+    );
+    lines.add("Priority", spec.priority.to_string());
+    lines.add(
+        "Shards",
+        if spec.each_node { "one on each node".to_owned() } else { spec.shards.len().to_string() },
+    );
+    lines.add(" Parallel", if spec.parallel == 0 { "all".to_owned() } else { spec.parallel.to_string() });
+    lines.add(" Failover", spec.failover.to_string());
+    lines.add(" Singleton", spec.singleton.to_string());
+    match &spec.resident {
+        Some(Resident::Stdin) => lines.add("Resident", "stdin"),
+        Some(Resident::Http { port, path }) => lines.add("Resident", format!("http:{port}{path}")),
+        None => {}
+    }
+    lines.add("History", format!("{} runs, for {}", spec.keep, duration::format(spec.keep_for)));
+    lines.add("Web hook", &spec.webhook);
+    lines
+}

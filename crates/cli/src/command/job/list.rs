@@ -1,0 +1,78 @@
+//! `gantry job ls`
+
+use super::local;
+use crate::client::{Call, Query};
+use crate::context::Context;
+use crate::error::Result;
+use crate::table::{List, Shape};
+use crate::units;
+use clap::Args;
+use gantry_model::job::{Condition, Dependency, Job, JobSpec};
+use jiff::Timestamp;
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Filter by id, name, label, state (idle, waiting, running, paused, stopped) or trouble (failing, stuck, late)
+    #[arg(short, long)]
+    filter: Vec<String>,
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long)]
+    format: Option<String>,
+    /// Only display IDs
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+/// Lists jobs.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let query = Query::new().filters(&arguments.filter)?;
+    let mut jobs: Vec<Job> = context.client.json(Call::get("/gantry/jobs").query(query)).await?;
+    jobs.sort_by(|a, b| units::natural(&a.name, &b.name));
+    let columns = [
+        ("NAME", "Name"),
+        ("WHEN", "When"),
+        ("STATE", "State"),
+        ("LAST RUN", "Last"),
+        ("NEXT RUN", "Next"),
+        ("TROUBLE", "Trouble"),
+    ];
+    let mut list = List::new(&columns, "ID").with_fields(&[("ID", "ID")]);
+    for job in &jobs {
+        list.push([
+            ("ID", job.id.to_string()),
+            ("Name", job.name.clone()),
+            ("When", when(&job.settings)),
+            ("State", job.state.to_string()),
+            ("Last", last(job)),
+            ("Next", local(job.next, &job.settings.zone)),
+            ("Trouble", trouble(job)),
+        ]);
+    }
+    list.print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+}
+
+/// What starts the runs of a job.
+pub fn when(spec: &JobSpec) -> String {
+    let named = |Dependency { job, on }: &Dependency| {
+        if *on == Condition::Success { job.clone() } else { format!("{job}:{on}") }
+    };
+    match (spec.schedule.as_str(), spec.after.iter().map(named).collect::<Vec<_>>().join(", ").as_str()) {
+        ("", "") => "on request".to_owned(),
+        (schedule, "") => schedule.to_owned(),
+        ("", after) => format!("after {after}"),
+        (schedule, after) => format!("{schedule}; after {after}"),
+    }
+}
+
+/// How its last run has ended, and when.
+pub fn last(job: &Job) -> String {
+    let told =
+        job.last.as_ref().map(|run| format!("{} {}", run.state, units::ago(Timestamp::now(), run.ended_at)));
+    told.unwrap_or_default().to_lowercase()
+}
+
+/// What is wrong with it.
+pub fn trouble(job: &Job) -> String {
+    job.trouble.as_ref().map(|trouble| format!("{}: {}", trouble.kind, trouble.detail)).unwrap_or_default()
+}

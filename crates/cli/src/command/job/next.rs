@@ -1,0 +1,64 @@
+//! `gantry job next`
+
+use super::path;
+use crate::client::{Call, Query};
+use crate::command::inspect::{Kind, object};
+use crate::context::Context;
+use crate::error::Result;
+use crate::json::At;
+use crate::table::{List, Shape};
+use crate::units;
+use clap::Args;
+use jiff::Timestamp;
+use serde_json::Value;
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// How many times to list
+    #[arg(short = 'n', long, default_value_t = 10)]
+    count: usize,
+    /// List the times after this one, such as 2027-03-27 [default: now]
+    #[arg(long, value_name = "TIME")]
+    from: Option<String>,
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long)]
+    format: Option<String>,
+    /// Try this schedule instead of that of a job, repeatable
+    #[arg(short, long, conflicts_with = "job")]
+    schedule: Vec<String>,
+    /// Its time zone [default: UTC]
+    #[arg(long, visible_alias = "timezone", conflicts_with = "job")]
+    zone: Option<String>,
+    /// Job
+    #[arg(required_unless_present = "schedule")]
+    job: Option<String>,
+}
+
+/// Lists the coming times, with the nights marked on which clocks change.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let from = arguments.from.map(|text| units::parse_since(&text, Timestamp::now())).transpose()?;
+    let query = Query::new().set("count", arguments.count).option("from", from);
+    let call = match &arguments.job {
+        Some(job) => {
+            if let state @ ("paused" | "stopped") =
+                object(Kind::Job, job, false, context).await?.text("State")
+            {
+                eprintln!("job {job} is {state}, so it does not run at these times");
+            }
+            Call::get(path(job, "/next")).query(query)
+        }
+        None => Call::get("/gantry/schedule")
+            .query(query.set("schedule", arguments.schedule.join(";")).option("zone", arguments.zone)),
+    };
+    let times: Vec<Value> = context.client.json(call).await?;
+    let mut list = List::new(&[("TIME", "Local"), ("UTC", "At"), ("NOTE", "Note")], "At");
+    for time in &times {
+        list.push(["Local", "At", "Note"].map(|field| (field, time.text(field).to_owned())));
+    }
+    list.print(&Shape { format: arguments.format.as_deref(), quiet: false })?;
+    if times.len() < arguments.count {
+        eprintln!("no {}time will come", if times.is_empty() { "" } else { "later " });
+    }
+    Ok(())
+}

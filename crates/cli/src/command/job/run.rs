@@ -1,0 +1,125 @@
+//! `gantry job run`
+
+use super::{logs, path, run_path, took};
+use crate::client::{Call, Query};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::table;
+use clap::Args;
+use gantry_model::job::{Run, RunId, RunState};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How often a run is looked at.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Do not run the jobs that follow this one
+    #[arg(long, conflicts_with = "failed")]
+    alone: bool,
+    /// Print the number of the run, and do not wait for it
+    #[arg(short, long)]
+    detach: bool,
+    /// Go on from where a run has failed: repeat the shards and the following jobs that have not succeeded
+    #[arg(long)]
+    failed: bool,
+    /// Do not print the output of the containers
+    #[arg(short, long)]
+    quiet: bool,
+    /// Job
+    job: String,
+    /// With --failed: the number of the run [default: the last]
+    #[arg(requires = "failed")]
+    run: Option<u64>,
+}
+
+/// Starts a run, and follows it and the runs after it. Ends with the exit code of the first one that fails.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let query = Query::new()
+        .flag("alone", arguments.alone)
+        .flag("failed", arguments.failed)
+        .option("run", arguments.run);
+    let runs: Vec<Run> = context.client.json(Call::post(path(&arguments.job, "/run")).query(query)).await?;
+    if arguments.detach {
+        runs.iter().for_each(|run| table::line(&run.number.to_string()));
+        return Ok(());
+    }
+    tokio::select! {
+        result = follow_all(runs, arguments.quiet, context) => result,
+        _ = tokio::signal::ctrl_c() => {
+            eprintln!("\nThe run goes on. `gantry job stop {}` ends it.", arguments.job);
+            Err(Error::Exit(130))
+        }
+    }
+}
+
+/// Follows one run at a time. Those beside it go on meanwhile, and are shown afterwards.
+async fn follow_all(mut left: Vec<Run>, quiet: bool, context: &Context) -> Result<()> {
+    let mut seen: BTreeSet<RunId> = left.iter().map(|run| run.id.clone()).collect();
+    let (mut code, mut blocked) = (0, Vec::new());
+    while let Some(run) = left.pop() {
+        let output = async {
+            if quiet {
+                Ok(())
+            } else {
+                logs::print(&run, Query::new().flag("follow", true).flag("names", true), context).await
+            }
+        };
+        let ((), run) = tokio::try_join!(output, ended(&run, context))?;
+        say(&run);
+        if code == 0 && !matches!(run.state, RunState::Succeeded | RunState::Skipped) {
+            let mut failed = run.shards.iter().filter_map(|shard| shard.attempts.last()?.exit_code);
+            code = failed.find(|code| (1..=255).contains(code)).unwrap_or(1);
+        }
+        for next in followers(&run, context).await? {
+            blocked.retain(|other: &Run| other.id != next.id);
+            if next.state == RunState::Blocked {
+                blocked.push(next);
+            } else if seen.insert(next.id.clone()) {
+                left.insert(0, next);
+            }
+        }
+    }
+    blocked.iter().for_each(say);
+    Error::exit(code)
+}
+
+/// The runs that follow an ended one directly, once the managers have decided about them.
+async fn followers(run: &Run, context: &Context) -> Result<Vec<Run>> {
+    loop {
+        let mut runs: Vec<Run> = context.client.get(run_path(run, "/graph")).await?;
+        runs.retain(|next| next.needs.iter().any(|need| need.job == run.job && need.run == run.number));
+        if !runs.iter().any(|next| next.state == RunState::Blocked && next.reason.is_empty()) {
+            return Ok(runs);
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// Waits for the end of a run, and says what holds it up.
+pub async fn ended(run: &Run, context: &Context) -> Result<Run> {
+    let (mut before, mut said) = (String::new(), String::new());
+    loop {
+        let now: Run = context.client.get(run_path(run, "")).await?;
+        if now.state.has_ended() {
+            return Ok(now);
+        }
+        // What is over at the next look is not worth a word.
+        if now.reason == before && now.reason != said && !before.is_empty() && now.state != RunState::Stopping
+        {
+            eprintln!("{}: run {}: {before}", now.job, now.number);
+            said = before;
+        }
+        before = now.reason;
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+fn say(run: &Run) {
+    let part =
+        |before: &str, text: &str| if text.is_empty() { String::new() } else { format!("{before}{text}") };
+    let took = part(" after ", &took(run.started_at, run.ended_at));
+    eprintln!("{}: run {} {}{took}{}", run.job, run.number, run.state, part(": ", &run.reason));
+}

@@ -1,0 +1,136 @@
+//! The flags that `job create` and `job update` have beside those of services. Each becomes a label, and the managers check it.
+
+use crate::command::inspect::{Kind, object};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use clap::{Arg, Args};
+use gantry_model::job::{JobSpec, PREFIX, SINGLETON_LABEL};
+use gantry_model::service::ServiceSpec;
+
+/// The settings of a job.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Runs")]
+pub struct JobSettings {
+    /// When to run, repeatable: "30 2 * * *", "Mon..Fri 08:00", "@every 90s" or "2027-03-01 12:00"
+    #[arg(short, long)]
+    schedule: Vec<String>,
+    /// Time zone of the schedule, such as Europe/Berlin [default: UTC]
+    #[arg(long, visible_alias = "timezone")]
+    zone: Option<String>,
+    /// Run when each of these jobs has ended, repeatable
+    #[arg(long, value_name = "JOB[:success|failure|always]")]
+    after: Vec<String>,
+    /// What happens to a run while an earlier one is open [default: skip]
+    #[arg(long, value_name = "allow|skip|queue|replace")]
+    overlap: Option<String>,
+    /// Which missed runs are made up for [default: last]
+    #[arg(long, value_name = "all|last|drop")]
+    missed: Option<String>,
+    /// How late a run may start [default: 24h; 10s with --missed drop]
+    #[arg(long, value_name = "DURATION")]
+    deadline: Option<String>,
+    /// How often a failed shard is tried again [default: 0]
+    #[arg(long, value_name = "N")]
+    retries: Option<String>,
+    /// Pause before the first retry; it doubles, up to an hour [default: 10s]
+    #[arg(long, value_name = "DURATION")]
+    backoff: Option<String>,
+    /// Time limit of each attempt
+    #[arg(long, value_name = "DURATION")]
+    timeout: Option<String>,
+    /// From -1000 to 1000; a job takes the reserved room of those with less [default: 0]
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    priority: Option<String>,
+    /// Split each run: a number, or names with parameters ("north=db1,south=db2")
+    #[arg(long)]
+    shards: Option<String>,
+    /// How many shards run at a time [default: all]
+    #[arg(long, value_name = "N")]
+    parallel: Option<String>,
+    /// Start the shards of a lost node elsewhere [default: true]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    failover: Option<String>,
+    /// Never run a shard twice at a time, even if a node is cut off
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    singleton: Option<String>,
+    /// Keep --replicas containers warm, and tell them to run
+    #[arg(long, value_name = "stdin|http:PORT/PATH")]
+    resident: Option<String>,
+    /// How many runs to keep with their logs [default: 20]
+    #[arg(long, value_name = "N")]
+    keep: Option<String>,
+    /// For how long to keep them [default: 90d]
+    #[arg(long, value_name = "DURATION")]
+    keep_for: Option<String>,
+    /// Tell this address about each run that fails or is missed
+    #[arg(long, value_name = "URL")]
+    webhook: Option<String>,
+}
+
+impl JobSettings {
+    /// Writes the flags into the labels of a service.
+    pub async fn apply(self, spec: &mut ServiceSpec, context: &Context) -> Result<()> {
+        let joined = |all: &[String], separator| (!all.is_empty()).then(|| all.join(separator));
+        let given = [
+            ("schedule", joined(&self.schedule, "; ")),
+            ("zone", self.zone),
+            ("after", joined(&self.after, ",")),
+            ("overlap", self.overlap),
+            ("missed", self.missed),
+            ("deadline", self.deadline),
+            ("retries", self.retries),
+            ("backoff", self.backoff),
+            ("timeout", self.timeout),
+            ("priority", self.priority),
+            ("shards", self.shards),
+            ("parallel", self.parallel),
+            ("failover", self.failover),
+            ("resident", self.resident),
+            ("keep", self.keep),
+            ("keep-for", self.keep_for),
+            ("webhook", self.webhook),
+        ];
+        let labels = given.into_iter().map(|(name, value)| (format!("{PREFIX}{name}"), value));
+        for (label, value) in labels.chain([(SINGLETON_LABEL.to_owned(), self.singleton)]) {
+            match value {
+                Some(value) if value.is_empty() => drop(spec.labels.remove(&label)),
+                Some(value) => drop(spec.labels.insert(label, value)),
+                None => {}
+            }
+        }
+        if !gantry_model::job::is_job(spec) {
+            // It runs on request only.
+            spec.labels.insert(format!("{PREFIX}schedule"), String::new());
+        }
+        // The managers only warn, because the services of a stack come in any order.
+        let job = JobSpec::of(spec).map_err(Error::invalid)?.filter(|_| !self.after.is_empty());
+        for leader in job.iter().flat_map(|job| &job.after).filter(|leader| leader.job != spec.name) {
+            object(Kind::Job, &leader.job, false, context).await.map_err(|error| {
+                match error.is_not_found() {
+                    true => Error::invalid(format!("--after: there is no job {}", leader.job)),
+                    false => error,
+                }
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Names the flag where an error names its label.
+pub fn with_flags(error: Error) -> Error {
+    let (sentence, label) = (error.sentence(), format!("label {PREFIX}"));
+    if sentence.contains(&label) { Error::invalid(sentence.replace(&label, "--")) } else { error }
+}
+
+/// Fits the help of a service's flag to jobs.
+pub fn for_jobs(flag: Arg) -> Arg {
+    let of_services = ["update_", "rollback_", "restart_", "publish", "endpoint_", "max_concurrent", "mode"];
+    match flag.get_id().as_str() {
+        name if of_services.iter().any(|begin| name.starts_with(begin)) => flag.hide(true),
+        "name" => flag.help("Name of the job"),
+        "replicas" => flag.help("Number of warm containers of a resident job"),
+        "service" => flag.help("Job").value_name("JOB").help_heading("Arguments"),
+        "image_and_command" => flag.help_heading("Arguments"),
+        _ => flag,
+    }
+}

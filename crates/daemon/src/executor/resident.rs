@@ -1,0 +1,256 @@
+//! Drives a task that tells the warm container of a resident job, its host, to run.
+//!
+//! What the host writes meanwhile is the log of the attempt. If nobody waits for the answer any more, the host is stopped, and
+//! its service replaces it. Otherwise it would work on beside the next call, which would get this one's answer.
+
+use super::find;
+use super::run_logs::{RunLogs, Writer};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use gantry_cluster::executor::{Adopted, TaskController, TaskError, TaskExit, async_trait};
+use gantry_engine::{AttachOptions, ContainerView, Engine, ErrorKind, Flow, LogLine, LogOptions, StdStream};
+use gantry_linux::netns::NetNs;
+use gantry_model::container::ContainerStatus;
+use gantry_model::job::{Call, Resident};
+use gantry_model::task::{Task, TaskContainerStatus};
+use http::header::{CONTENT_TYPE, HOST};
+use http::{Request, StatusCode};
+use http_body_util::{BodyExt, Full};
+use hyper_util::rt::TokioIo;
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpSocket, TcpStream};
+
+/// A line of standard output that ends with this and a number ends the call.
+const END: &str = "gantry:exit ";
+/// How long output may come after the answer: the streams of a program overtake each other.
+const LAST_WORDS: Duration = Duration::from_millis(30);
+/// How long a host that has just started may take until it listens, and how often that is tried.
+const LISTENING: Duration = Duration::from_secs(30);
+const AGAIN: Duration = Duration::from_millis(50);
+/// So many bytes of a call's output are kept. The host's own log has all of it.
+const LONGEST_LOG: usize = 16 << 20;
+
+/// How far a call is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The host is not working for it: not yet, or no more.
+    Idle,
+    /// The host was told, and has not answered.
+    Open,
+    /// An earlier daemon has told the host.
+    Inherited,
+    /// The call has failed, but not because of the program.
+    Interrupted,
+}
+
+/// One call.
+pub(super) struct Caller {
+    engine: Engine,
+    logs: RunLogs,
+    task: Task,
+    call: Call,
+    stage: Mutex<Stage>,
+}
+
+impl Caller {
+    pub fn new(engine: Engine, logs: RunLogs, task: Task, call: Call) -> Self {
+        Self { engine, logs, task, call, stage: Mutex::new(Stage::Idle) }
+    }
+
+    fn stage(&self) -> Stage {
+        *self.stage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn reach(&self, stage: Stage) {
+        *self.stage.lock().unwrap_or_else(PoisonError::into_inner) = stage;
+    }
+
+    fn host(&self) -> Option<ContainerView> {
+        find(&self.engine, &self.call.host)
+    }
+
+    async fn call(&self, host: &ContainerView) -> io::Result<Result<TaskExit, TaskError>> {
+        let options =
+            LogOptions { stdout: true, stderr: true, follow: true, tail: Some(0), ..LogOptions::default() };
+        let lines = self.engine.processes.logs(host.id.as_str(), options).await.map_err(io::Error::other)?;
+        // The file also tells the next daemon that the call was made.
+        let mut output =
+            Output { lines, writer: self.logs.create(&self.logs.path(&self.task)).await?, room: LONGEST_LOG };
+        let message =
+            self.task.work.as_ref().map(|work| work.line(&self.task.service_name)).unwrap_or_default();
+        self.reach(Stage::Open);
+        let answer = match &self.call.by {
+            Resident::Stdin => self.by_stdin(host, message, &mut output).await.map(Ok),
+            Resident::Http { port, path } => {
+                let status = output.during(post(host.state.pid, *port, path, message)).await;
+                status.map(|status| match status.is_success() {
+                    true => Ok(TaskExit { code: 0 }),
+                    false => Err(TaskError(format!("POST {path} was answered with {status}"))),
+                })
+            }
+        };
+        if answer.is_ok() {
+            self.reach(Stage::Idle);
+        }
+        output.during(tokio::time::sleep(LAST_WORDS)).await;
+        answer
+    }
+
+    async fn by_stdin(
+        &self,
+        host: &ContainerView,
+        message: String,
+        output: &mut Output,
+    ) -> io::Result<TaskExit> {
+        let options = AttachOptions { stdin: true, stream: true, ..AttachOptions::default() };
+        let mut attached =
+            self.engine.processes.attach(host.id.as_str(), options).await.map_err(io::Error::other)?;
+        let input = attached.input.as_mut().ok_or_else(|| io::Error::other("it has no standard input"))?;
+        input.write_all(message.as_bytes()).await?;
+        while let Some(mut line) = output.lines.next().await.transpose().map_err(io::Error::other)? {
+            let end = end_of(&line.bytes).filter(|_| line.stream == StdStream::Stdout);
+            line.bytes.truncate(end.map_or(usize::MAX, |(before, _)| before));
+            output.keep(line).await;
+            if let Some((_, code)) = end {
+                return Ok(TaskExit { code });
+            }
+        }
+        Err(io::Error::other(format!("it has ended without a line such as \"{END}0\"")))
+    }
+}
+
+/// Where the mark of the end stands in a line, and its exit code.
+fn end_of(line: &[u8]) -> Option<(usize, i64)> {
+    let place = line.windows(END.len()).rposition(|bytes| bytes == END.as_bytes())?;
+    Some((place, str::from_utf8(&line[place + END.len()..]).ok()?.trim().parse().ok()?))
+}
+
+/// The host's output on its way into the log of the attempt.
+struct Output {
+    lines: Flow<LogLine>,
+    writer: Writer,
+    room: usize,
+}
+
+impl Output {
+    /// A log that can't be written does not fail the work.
+    async fn keep(&mut self, mut line: LogLine) {
+        if self.room == 0 || line.bytes.is_empty() {
+            return;
+        }
+        self.room = self.room.saturating_sub(line.bytes.len());
+        if self.room == 0 {
+            line.bytes = Bytes::from_static(b"gantry: the rest is only in the log of the service\n");
+        }
+        if let Err(error) = self.writer.write(&line).await.and(self.writer.flush().await) {
+            tracing::warn!(%error, "keep the log of a run");
+            self.room = 0;
+        }
+    }
+
+    async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            tokio::select! {
+                Some(Ok(line)) = self.lines.next() => self.keep(line).await,
+                done = &mut work => return done,
+            }
+        }
+    }
+}
+
+/// Sends a request inside the network of a process, and waits for the end of the answer.
+async fn post(pid: i32, port: u16, path: &str, message: String) -> io::Result<StatusCode> {
+    let stream = TokioIo::new(connect(pid, port).await?);
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;
+    let request = Request::post(path)
+        .header(HOST, format!("localhost:{port}"))
+        .header(CONTENT_TYPE, "application/json");
+    let request = request.body(Full::new(Bytes::from(message))).map_err(io::Error::other)?;
+    let exchange = async move {
+        let mut answer = sender.send_request(request).await?;
+        while answer.frame().await.transpose()?.is_some() {}
+        Ok::<_, hyper::Error>(answer.status())
+    };
+    // The connection's errors reach the request.
+    tokio::join!(exchange, connection).0.map_err(io::Error::other)
+}
+
+async fn connect(pid: i32, port: u16) -> io::Result<TcpStream> {
+    let begun = Instant::now();
+    loop {
+        let inside = move || NetNs::of_process(pid.cast_unsigned())?.run(TcpSocket::new_v4);
+        let socket = tokio::task::spawn_blocking(inside).await?.map_err(io::Error::other)??;
+        match socket.connect((Ipv4Addr::LOCALHOST, port).into()).await {
+            Err(_) if begun.elapsed() < LISTENING => tokio::time::sleep(AGAIN).await,
+            Err(error) => return Err(io::Error::other(format!("connect to 127.0.0.1:{port}: {error}"))),
+            stream => return stream,
+        }
+    }
+}
+
+#[async_trait]
+impl TaskController for Caller {
+    async fn adopt(&self) -> Adopted {
+        if !self.logs.path(&self.task).exists() {
+            return Adopted::Created;
+        }
+        self.reach(Stage::Inherited);
+        Adopted::Running
+    }
+
+    async fn prepare(&self) -> Result<(), TaskError> {
+        Ok(())
+    }
+
+    async fn start(&self) -> Result<(), TaskError> {
+        Ok(())
+    }
+
+    async fn wait(&self) -> Result<TaskExit, TaskError> {
+        if self.stage() == Stage::Inherited {
+            return Err(TaskError("the daemon of its node has restarted during the call".to_owned()));
+        }
+        let Some(host) = self.host().filter(|host| host.state.status != ContainerStatus::Exited) else {
+            self.reach(Stage::Interrupted);
+            return Err(TaskError("its container had ended before the call".to_owned()));
+        };
+        self.call(&host).await.unwrap_or_else(|error| {
+            let was_stopped = |host: ContainerView| {
+                host.has_lost_lease() || self.engine.containers.was_stopped(host.id.as_str())
+            };
+            if self.host().is_none_or(was_stopped) {
+                self.reach(Stage::Interrupted);
+                return Err(TaskError("its container was stopped during the call".to_owned()));
+            }
+            Err(TaskError(format!("call its container: {}", TaskError::of(&error))))
+        })
+    }
+
+    async fn stop(&self) -> Result<(), TaskError> {
+        let Some(host) = self.host().filter(|_| self.stage() != Stage::Idle) else { return Ok(()) };
+        match self.engine.containers.stop(host.id.as_str(), None, None).await {
+            Err(error) if !matches!(error.kind(), ErrorKind::NotModified | ErrorKind::NotFound) => {
+                Err(TaskError(error.whole()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn remove(&self) -> Result<(), TaskError> {
+        self.stop().await
+    }
+
+    fn was_interrupted(&self) -> bool {
+        matches!(self.stage(), Stage::Inherited | Stage::Interrupted)
+    }
+
+    async fn container(&self) -> Option<TaskContainerStatus> {
+        None
+    }
+}

@@ -1,0 +1,222 @@
+//! The endpoints below `/gantry/jobs`. A job is created and changed as the service that it is.
+
+use super::tasks::log_stream;
+use crate::daemon::{Daemon, Shared};
+use crate::http::{ApiError, Call, Reply, stream};
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::{get, post};
+use futures_util::StreamExt;
+use futures_util::stream::unfold;
+use gantry_cluster::{Cluster, LogMessage, LogMessages};
+use gantry_model::id::TaskId;
+use gantry_model::job::{Job, JobAction, Run, RunId, RunState};
+use gantry_model::service::Service;
+use gantry_planner::schedule::{self, Timetable};
+use gantry_planner::validate::Invalid;
+use gantry_planner::{State, find, job};
+use http::StatusCode;
+use jiff::Timestamp;
+use serde_json::json;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// The filters for lists of jobs.
+const FILTERS: [&str; 5] = ["id", "label", "name", "state", "trouble"];
+/// How many coming times are listed: unless the client says otherwise, and at most.
+const TIMES: (usize, usize) = (10, 1000);
+
+/// The endpoints.
+pub(super) fn routes() -> Router<Arc<Daemon>> {
+    Router::new()
+        .route("/gantry/jobs", get(list))
+        .route("/gantry/jobs/{id}", get(inspect).delete(remove))
+        .route("/gantry/jobs/{id}/{action}", post(act))
+        .route("/gantry/jobs/{id}/next", get(next))
+        .route("/gantry/jobs/{id}/runs", get(history))
+        .route("/gantry/jobs/{id}/runs/{run}", get(inspect_run))
+        .route("/gantry/jobs/{id}/runs/{run}/graph", get(graph))
+        .route("/gantry/jobs/{id}/runs/{run}/logs", get(logs))
+        .route("/gantry/schedule", get(try_schedule))
+}
+
+fn refused(error: Invalid) -> ApiError {
+    gantry_cluster::Error::from(error).into()
+}
+
+async fn list(daemon: Shared, call: Call) -> Reply {
+    let filters = call.query.filters()?.only(&FILTERS)?;
+    let (state, now) = (daemon.cluster.state().await?, daemon.cluster.now());
+    // There may be a hundred thousand.
+    let listed = tokio::task::spawn_blocking(move || {
+        let services = state.services().iter().filter(|service| {
+            filters.prefix("id", service.id.as_str())
+                && filters.prefix("name", &service.spec.name)
+                && filters.labels(&service.spec.labels)
+        });
+        let jobs = services.filter_map(|service| job::summary(&state, service, now)).filter(|job| {
+            let trouble = job.trouble.as_ref().map_or("none", |trouble| trouble.kind.as_str());
+            filters.exact("state", job.state.as_str()) && filters.exact("trouble", trouble)
+        });
+        stream::json(&jobs.collect::<Vec<Job>>())
+    });
+    listed.await.map_err(|error| ApiError::internal(format!("list the jobs: {error}")))?
+}
+
+async fn inspect(daemon: Shared, Path(id): Path<String>) -> Reply {
+    let state = daemon.cluster.state().await?;
+    let (service, _) = find::job(&state, &id).map_err(refused)?;
+    let spec = Some(daemon.cluster.service(service.id.as_str()).await?.spec);
+    stream::json(&job::summary(&state, &service, daemon.cluster.now()).map(|job| Job { spec, ..job }))
+}
+
+async fn remove(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+    let state = daemon.cluster.state().await?;
+    let (service, _) = find::job(&state, &id).map_err(refused)?;
+    let name = &service.spec.name;
+    if let Some(other) = job::followers(&state, name).first().filter(|_| !call.query.flag("force")) {
+        let other = &other.spec.name;
+        return Err(ApiError::conflict(format!(
+            "job {other} follows job {name}: remove or change it first, or use force"
+        )));
+    }
+    daemon.cluster.remove_service(service.id.as_str()).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+async fn act(daemon: Shared, Path((id, action)): Path<(String, String)>, call: Call) -> Reply {
+    let run = call.query.number("run")?;
+    let action = match action.as_str() {
+        "run" if call.query.strict_flag("failed")? => JobAction::RunFailed(run),
+        "run" if call.query.strict_flag("alone")? => JobAction::RunAlone,
+        "run" => JobAction::Run,
+        "stop" => JobAction::Stop(run),
+        "pause" => JobAction::Pause,
+        "resume" => JobAction::Resume,
+        _ => return Err(ApiError::not_found("page not found")),
+    };
+    let runs = daemon.cluster.ask_job(&id, action).await?;
+    let state = daemon.cluster.known_state().unwrap_or_default();
+    shown(&state, runs.iter().filter_map(|id| state.run(id)))
+}
+
+fn shown<'r>(state: &State, runs: impl Iterator<Item = &'r Arc<Run>>) -> Reply {
+    stream::json(&runs.map(|run| job::shown(state, run)).collect::<Vec<Run>>())
+}
+
+async fn next(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+    let (service, spec) = find::job(&*daemon.cluster.state().await?, &id).map_err(refused)?;
+    let now = daemon.cluster.now();
+    let origin = service.created_at.map_or(now, |created| created.timestamp());
+    upcoming(&job::timetable(&spec, origin).map_err(ApiError::bad_request)?, &call, now)
+}
+
+/// The times of a schedule that no job has yet.
+async fn try_schedule(daemon: Shared, call: Call) -> Reply {
+    let now = daemon.cluster.now();
+    let zone = schedule::zone(call.query.text("zone").unwrap_or("UTC")).map_err(ApiError::bad_request)?;
+    let times =
+        Timetable::parse(call.query.required("schedule")?, &zone, now).map_err(ApiError::bad_request)?;
+    times.check(from(&call, now)?).map_err(ApiError::bad_request)?;
+    upcoming(&times, &call, now)
+}
+
+fn from(call: &Call, now: Timestamp) -> Result<Timestamp, ApiError> {
+    Ok(gantry_api::time::parse_bound(call.query.get("from").unwrap_or(""), now)?.unwrap_or(now))
+}
+
+fn upcoming(times: &Timetable, call: &Call, now: Timestamp) -> Reply {
+    let count = call.query.number("count")?.unwrap_or(TIMES.0);
+    if count > TIMES.1 {
+        return Err(ApiError::bad_request(format!("invalid count {count}: expected at most {}", TIMES.1)));
+    }
+    let coming = times.upcoming(from(call, now)?, count).into_iter();
+    stream::json(
+        &coming
+            .map(|time| json!({"At": time.at, "Local": time.local, "Note": time.note}))
+            .collect::<Vec<_>>(),
+    )
+}
+
+async fn history(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+    let filters = call.query.filters()?.only(&["state", "cause"])?;
+    if let Some(error) = filters.values("state").find_map(|word| word.parse::<RunState>().err()) {
+        return Err(ApiError::bad_request(error.to_string()));
+    }
+    let state = daemon.cluster.state().await?;
+    let mut runs = state.runs_of(&find::job(&state, &id).map_err(refused)?.0.id);
+    runs.retain(|run| {
+        filters.exact("state", run.state.as_str()) && filters.exact("cause", run.cause.as_str())
+    });
+    shown(&state, runs.iter().rev().take(call.query.number("limit")?.unwrap_or(usize::MAX)))
+}
+
+/// Finds a run by its job, and its number or `last`.
+fn find_run(state: &State, (id, run): &(String, String)) -> Result<(Arc<Service>, Arc<Run>), ApiError> {
+    let number = (run != "last").then(|| run.parse()).transpose();
+    let number = number
+        .map_err(|_| ApiError::bad_request(format!("invalid run {run:?}: expected a number or \"last\"")))?;
+    let (service, _) = find::job(state, id).map_err(refused)?;
+    let run = find::run(state, &service, number).map_err(refused)?;
+    Ok((service, run))
+}
+
+async fn inspect_run(daemon: Shared, Path(path): Path<(String, String)>) -> Reply {
+    let state = daemon.cluster.state().await?;
+    stream::json(&job::shown(&state, &find_run(&state, &path)?.1))
+}
+
+async fn graph(daemon: Shared, Path(path): Path<(String, String)>) -> Reply {
+    let state = daemon.cluster.state().await?;
+    let (service, run) = find_run(&state, &path)?;
+    shown(&state, job::related(&state, &service, &run).iter())
+}
+
+async fn logs(daemon: Shared, Path(path): Path<(String, String)>, call: Call) -> Reply {
+    let (_, run) = find_run(&*daemon.cluster.state().await?, &path)?;
+    let shards: Vec<String> = call.query.all("shard").map(str::to_owned).collect();
+    let is_unknown =
+        |name: &&String| !run.shards.is_empty() && run.shards.iter().all(|shard| shard.name != **name);
+    if let Some(name) = shards.iter().find(is_unknown) {
+        return Err(ApiError::not_found(format!(
+            "run {} of job {} has no shard {name}",
+            run.number, run.job
+        )));
+    }
+    let (options, shape) = log_stream(&call, false)?;
+    let mut messages = daemon.cluster.run_logs(run.id.clone(), shards, options).await?;
+    if call.query.flag("names") {
+        messages = named(messages, daemon.cluster.clone(), run.id.clone());
+    }
+    Ok(shape.respond(messages, &call))
+}
+
+/// Puts shard, attempt and node before each line, unless the run has only this attempt.
+fn named(messages: LogMessages, cluster: Cluster, run: RunId) -> LogMessages {
+    // Each task's name, and the task whose line is not whole yet.
+    let start = (messages, cluster, run, HashMap::new(), None);
+    Box::pin(unfold(start, |(mut messages, cluster, run, mut names, mut open)| async move {
+        let mut next = messages.next().await?;
+        if let Ok(LogMessage { task_id, data, .. }) = &mut next {
+            if !names.contains_key(task_id) {
+                names.insert(task_id.clone(), name_of(&cluster, &run, task_id).await.unwrap_or_default());
+            }
+            let before = std::mem::replace(&mut open, (!data.ends_with(b"\n")).then(|| task_id.clone()));
+            if before.as_ref() != Some(task_id) {
+                let end = if before.is_some() { "\n" } else { "" };
+                *data = [end.as_bytes(), names[task_id].as_bytes(), data].concat().into();
+            }
+        }
+        Some((next, (messages, cluster, run, names, open)))
+    }))
+}
+
+async fn name_of(cluster: &Cluster, run: &RunId, task: &TaskId) -> Option<String> {
+    let state = cluster.state().await.ok()?;
+    let run = job::shown(&state, state.run(run)?);
+    run.shards.iter().find_map(|shard| {
+        let (number, attempt) = (1..).zip(&shard.attempts).find(|(_, attempt)| attempt.task_id == *task)?;
+        let is_only = run.shards.len() == 1 && shard.attempts.len() == 1;
+        (!is_only).then(|| format!("{}.{number}@{} | ", shard.name, attempt.node))
+    })
+}

@@ -1,0 +1,49 @@
+//! Services by a name. A change costs the same among ten names as among a hundred thousand.
+
+use crate::table::{Keyed, Table};
+use gantry_model::id::ServiceId;
+
+/// Services by a name, without regard to its case.
+#[derive(Debug, Clone, Default)]
+pub struct Names(Table<Entry>);
+
+#[derive(Debug, Clone)]
+struct Entry {
+    name: String,
+    /// Sorted, so that plans do not depend on the order of earlier changes.
+    services: Vec<ServiceId>,
+}
+
+impl Keyed for Entry {
+    fn key(&self) -> &str {
+        &self.name
+    }
+}
+
+impl Names {
+    /// The services under a name.
+    pub fn get(&self, name: &str) -> &[ServiceId] {
+        self.0.get(&name.to_ascii_lowercase()).map_or(&[], |entry| &entry.services)
+    }
+
+    /// All names in lower case, with their services.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &[ServiceId])> {
+        self.0.iter().map(|entry| (entry.name.as_str(), entry.services.as_slice()))
+    }
+
+    pub(super) fn insert(&mut self, name: &str, service: &ServiceId) {
+        let entry = self.0.entry(&name.to_ascii_lowercase(), |name| Entry { name, services: Vec::new() });
+        if let Err(place) = entry.services.binary_search(service) {
+            entry.services.insert(place, service.clone());
+        }
+    }
+
+    pub(super) fn remove(&mut self, name: &str, service: &ServiceId) {
+        let name = name.to_ascii_lowercase();
+        let Some(entry) = self.0.get_mut(&name) else { return };
+        entry.services.retain(|other| other != service);
+        if entry.services.is_empty() {
+            self.0.remove(&name);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! What follows from a user's request to a job.
+
+use super::{Job, graph, stop};
+use crate::change::Change;
+use crate::draft::Draft;
+use crate::find;
+use crate::ids::Ids;
+use crate::state::State;
+use crate::validate::Invalid;
+use gantry_model::job::{Cause, JobAction, JobRecord, Run, RunId, RunState, Shard};
+use gantry_model::service::Service;
+use jiff::Timestamp;
+use std::sync::Arc;
+
+/// The changes for a request, and the runs that it makes or stops. The next plan does the rest.
+pub fn act(
+    state: &State,
+    name: &str,
+    action: JobAction,
+    now: Timestamp,
+) -> Result<(Vec<Change>, Vec<RunId>), Invalid> {
+    let (service, spec) = find::job(state, name)?;
+    let job = Job { service: &service, spec };
+    // No task is made here.
+    let mut ids = Ids::new([0; 32]);
+    let mut draft = Draft::new(state, now, &mut ids);
+    let record = job.record(state);
+    let runs = match action {
+        JobAction::Run => vec![request(&mut draft, &job, |run| run)?],
+        JobAction::RunAlone => vec![request(&mut draft, &job, |run| Run { origin: None, ..run })?],
+        JobAction::RunFailed(number) => repeat(&mut draft, &service, number)?,
+        JobAction::Stop(number) => {
+            let mut runs = match number {
+                Some(number) => vec![find::run(state, &service, Some(number))?],
+                None => job.open(state),
+            };
+            runs.retain(|run| !run.state.has_ended());
+            runs.iter().for_each(|run| stop(&mut draft, run, "somebody has stopped it".to_owned()));
+            runs.iter().map(|run| run.id.clone()).collect()
+        }
+        JobAction::Pause | JobAction::Resume => {
+            let paused = action == JobAction::Pause;
+            if paused != record.paused {
+                draft.put_job(JobRecord {
+                    paused,
+                    until: record.until.max(now),
+                    next: None,
+                    planned: None,
+                    ..record
+                });
+            }
+            Vec::new()
+        }
+    };
+    Ok((draft.finish().changes, runs))
+}
+
+fn request(draft: &mut Draft<'_>, job: &Job<'_>, shape: impl FnOnce(Run) -> Run) -> Result<RunId, Invalid> {
+    if let Some(why) = job.obstacle(&draft.state) {
+        return Err(Invalid::Precondition(format!("job {} can't run now: {why}", job.service.spec.name)));
+    }
+    let run = shape(job.new_run(draft, Cause::Request, draft.now.timestamp()));
+    let id = run.id.clone();
+    job.admit(draft, run);
+    Ok(id)
+}
+
+/// Repeats the topmost runs of a graph that have left their work undone. Those below them follow as usual.
+fn repeat(draft: &mut Draft<'_>, service: &Arc<Service>, number: Option<u64>) -> Result<Vec<RunId>, Invalid> {
+    let state = draft.state.clone();
+    let top = find::run(&state, service, number)?;
+    let is_part =
+        |run: &Arc<Run>| top.origin.as_ref().map_or(run.id == top.id, |origin| graph::belongs(run, origin));
+    let services = graph::with_all_followers(&state, service);
+    let undone: Vec<(Job<'_>, Arc<Run>)> = services
+        .iter()
+        .filter_map(|service| Job::of(service).zip(state.runs_of(&service.id).into_iter().rfind(is_part)))
+        .filter(|(_, run)| run.state.is_failure() || run.state == RunState::Stopped)
+        .collect();
+    if undone.is_empty() {
+        let why = format!("nothing has failed of run {} of job {}, nor after it", top.number, top.job);
+        return Err(Invalid::Precondition(why));
+    }
+    let is_topmost = |(job, run): &&(Job<'_>, Arc<Run>)| {
+        let leaders = graph::leaders(&state, &run.job, &job.spec);
+        !undone.iter().any(|(_, other)| leaders.contains_key(&other.job))
+    };
+    undone.iter().filter(is_topmost).map(|(job, old)| request(draft, job, |new| again(old, new))).collect()
+}
+
+/// A new run for the same time, in which finished shards stay finished.
+fn again(old: &Run, new: Run) -> Run {
+    let shard = |shard: &Shard| Shard {
+        done_in: shard.done_in.or(shard.has_succeeded().then_some(old.number)),
+        attempts: Vec::new(),
+        ..shard.clone()
+    };
+    let shards = old.shards.iter().map(shard).collect();
+    Run { origin: old.origin.clone(), due: old.due, needs: old.needs.clone(), shards, ..new }
+}

@@ -1,0 +1,107 @@
+//! The runs that the clock asks for. The record of a job has its next time, so a job costs nothing until then.
+
+use super::{Job, MOST_OPEN};
+use crate::draft::Draft;
+use crate::schedule::{self, Timetable};
+use gantry_model::job::{Cause, JobRecord, JobSpec, Missed, PREFIX, Run, RunState};
+use jiff::{SignedDuration, Timestamp};
+
+/// A clock that goes back by more was wrong before, and the job does not wait for it. cron(8) has the same limit.
+pub(crate) const CORRECTION: SignedDuration = SignedDuration::from_hours(3);
+
+/// The times of a job. Intervals count from `origin`. `Err` names the label that is wrong.
+pub fn timetable(spec: &JobSpec, origin: Timestamp) -> Result<Timetable, String> {
+    let zone = schedule::zone(&spec.zone).map_err(|why| format!("label {PREFIX}zone: {why}"))?;
+    Timetable::parse(&spec.schedule, &zone, origin).map_err(|why| format!("label {PREFIX}schedule: {why}"))
+}
+
+/// Makes the runs whose time has come, and notes the next time.
+pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
+    let (now, service) = (draft.now.timestamp(), job.service);
+    let JobRecord { paused, mut until, mut next, planned, .. } = job.record(&draft.state);
+    let is_due = |next: Option<Timestamp>| next.is_some_and(|next| next <= now);
+    let was_wrong = until.duration_since(now) > CORRECTION;
+    if is_due(next) || was_wrong || planned != Some(service.spec_since) {
+        let origin = service.created_at.unwrap_or(draft.now).timestamp();
+        // This manager may lack a zone that another one had. Then the job is late, and is named so.
+        let Ok(times) = timetable(&job.spec, origin) else { return };
+        let changed = service.updated_at.unwrap_or(draft.now).timestamp().min(now);
+        if was_wrong {
+            until = now;
+        } else if planned != Some(service.spec_since) {
+            // New times count from the change on, but a run that was due before it is not lost.
+            let owed = next.map_or(changed, |next| next - SignedDuration::from_nanos(1));
+            until = until.max(changed.min(owed));
+        }
+        next = None;
+        if !paused && !job.spec.is_stopped() {
+            until = make_runs(draft, job, &times, until);
+            next = times.next(until);
+        }
+        draft.put_job(JobRecord {
+            until,
+            next,
+            planned: Some(service.spec_since),
+            ..job.record(&draft.state)
+        });
+    }
+    // A time that is still due waits for the end of a run.
+    if let Some(next) = next.filter(|next| *next > now) {
+        draft.wake(next.into());
+    }
+}
+
+/// Makes the runs after a time. Returns the last time that is dealt with.
+fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until: Timestamp) -> Timestamp {
+    let now = draft.now.timestamp();
+    let room = MOST_OPEN.saturating_sub(job.busy(&draft.state).len());
+    let Some(last) = last_between(times, until, now).filter(|_| room > 0) else { return until };
+    let too_late = now.checked_sub(job.spec.deadline).unwrap_or(Timestamp::MIN);
+    let dropped = match job.spec.missed {
+        Missed::All => too_late,
+        Missed::Last | Missed::Drop => too_late.max(last - SignedDuration::from_nanos(1)),
+    };
+    if let (Some(first), Some(end)) = (times.next(until), last_between(times, until, dropped)) {
+        // One record stands for all of them, however long the managers were away.
+        let more = if end == first { String::new() } else { format!(", nor the later ones up to {end:.0}") };
+        let why = format!("the managers could not start it in time{more}");
+        let run = job.new_run(draft, Cause::Schedule, first);
+        if end == last || job.spec.missed != Missed::Last {
+            job.end(draft, run, RunState::Missed, why);
+        } else {
+            skip(draft, job, run, format!("{why}; the next run makes up for that"));
+        }
+        until = end;
+    }
+    // Runs that are made up for together are not in each other's way.
+    let obstacle = job.obstacle(&draft.state);
+    let coming = std::iter::successors(times.next(until), |due| times.next(*due));
+    for due in coming.take_while(|due| *due <= now).take(room) {
+        let run = job.new_run(draft, Cause::Schedule, due);
+        match &obstacle {
+            Some(why) => skip(draft, job, run, why.clone()),
+            None => job.admit(draft, run),
+        }
+        until = due;
+    }
+    until
+}
+
+/// Leaves out a run because another one does its work. Other jobs follow that one.
+fn skip(draft: &mut Draft<'_>, job: &Job<'_>, run: Run, why: String) {
+    job.end(draft, Run { origin: None, ..run }, RunState::Skipped, why);
+}
+
+/// The last time after one moment that is not after another. The span is halved, because it may hold millions of times.
+fn last_between(times: &Timetable, after: Timestamp, mut limit: Timestamp) -> Option<Timestamp> {
+    let within = |after, limit| times.next(after).filter(|next| *next <= limit);
+    let mut last = within(after, limit)?;
+    while let Some(next) = within(last, limit) {
+        let middle = next + limit.duration_since(next) / 2;
+        match within(middle, limit) {
+            Some(later) => last = later,
+            None => (last, limit) = (next, middle),
+        }
+    }
+    Some(last)
+}

@@ -1,0 +1,134 @@
+//! The graph of jobs: a follower runs when each of its leaders, the jobs in its `after`, has ended a run.
+//!
+//! The end of a run is noted in a blocked run of each follower, in the same batch. A follower whose conditions are not met is
+//! skipped, and that end is passed on like any other.
+
+use super::Job;
+use crate::draft::Draft;
+use crate::state::State;
+use gantry_model::job::{Cause, Dependency, JobSpec, Need, Run, RunId, RunState};
+use gantry_model::service::Service;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a run looks whether the graph above it has come to rest.
+const LOOK: Duration = Duration::from_secs(5);
+
+/// The jobs that follow a job directly.
+pub fn followers(state: &State, name: &str) -> Vec<Arc<Service>> {
+    let alike = state.indexes.followers.get(name).iter().filter_map(|id| state.service(id));
+    alike.filter(|other| after(other).any(|leader| leader == name)).cloned().collect()
+}
+
+fn after(service: &Service) -> impl Iterator<Item = String> + use<> {
+    Job::of(service).map(|job| job.spec.after).into_iter().flatten().map(|leader| leader.job)
+}
+
+/// The names of all jobs above a job, each with one of its followers on the way there.
+pub(crate) fn leaders(state: &State, name: &str, spec: &JobSpec) -> BTreeMap<String, String> {
+    let mut found = BTreeMap::new();
+    let mut left: Vec<_> = spec.after.iter().map(|leader| (leader.job.clone(), name.to_owned())).collect();
+    while let Some((leader, follower)) = left.pop() {
+        if let Entry::Vacant(place) = found.entry(leader.clone()) {
+            let known = state.service_named(&leader).filter(|_| leader != name);
+            left.extend(
+                known.into_iter().flat_map(|known| after(known)).map(|above| (above, leader.clone())),
+            );
+            place.insert(follower);
+        }
+    }
+    found
+}
+
+/// The names on a way from a job back to itself, if its leaders have one.
+pub(crate) fn circle<'n>(name: &'n str, leaders: &'n BTreeMap<String, String>) -> Option<Vec<&'n str>> {
+    let mut way = vec![name, leaders.get(name)?];
+    while let Some(last) = way.last().filter(|last| **last != name) {
+        way.push(leaders.get(*last)?);
+    }
+    way.reverse();
+    Some(way)
+}
+
+/// A job and all jobs below it.
+pub(super) fn with_all_followers(state: &State, service: &Arc<Service>) -> Vec<Arc<Service>> {
+    let (mut all, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut left = vec![Arc::clone(service)];
+    while let Some(service) = left.pop() {
+        if seen.insert(service.id.clone()) {
+            left.extend(followers(state, &service.spec.name));
+            all.push(service);
+        }
+    }
+    all
+}
+
+/// Whether a run belongs to the graph that began with another.
+pub(super) fn belongs(run: &Run, origin: &RunId) -> bool {
+    run.origin.as_ref() == Some(origin) || run.needs.iter().any(|need| need.origin == *origin)
+}
+
+/// Notes the end of a run with the followers of its job.
+pub(super) fn pass_on(draft: &mut Draft<'_>, ended: &Run) {
+    let Some(origin) = &ended.origin else { return };
+    for service in followers(&draft.state, &ended.job) {
+        let Some(job) = Job::of(&service) else { continue };
+        let runs = draft.state.runs_of(&service.id);
+        // With several leaders, the newest run of each counts. So one that runs more often piles nothing up.
+        let blocked = runs.iter().find(|run| run.state == RunState::Blocked && job.spec.after.len() > 1);
+        let mut run = match blocked {
+            Some(run) => Run::clone(run),
+            None => {
+                // If the graph is repeated from where it has failed, the other leaders have done their part.
+                let earlier = runs.iter().rev().find(|run| belongs(run, origin));
+                let needs = earlier.map(|run| run.needs.clone()).unwrap_or_default();
+                Run { state: RunState::Blocked, needs, ..job.new_run(draft, Cause::Dependency, ended.due) }
+            }
+        };
+        run.needs.retain(|need| need.job != ended.job);
+        run.needs.push(Need {
+            job: ended.job.clone(),
+            run: ended.number,
+            origin: origin.clone(),
+            state: ended.state,
+        });
+        draft.put_run(Run { origin: Some(origin.clone()), due: ended.due, reason: String::new(), ..run });
+    }
+}
+
+/// Lets a blocked run go on if all its leaders have ended.
+pub(super) fn release(draft: &mut Draft<'_>, job: &Job<'_>, run: Run) {
+    let need = |leader: &Dependency| run.needs.iter().find(|need| need.job == leader.job);
+    let lacking = job.spec.after.iter().find(|leader| need(leader).is_none());
+    if let Some(leader) = lacking.map(|leader| leader.job.clone()).or_else(|| still_running(draft, job, &run))
+    {
+        return draft.put_run(Run { reason: format!("it waits for job {leader}"), ..run });
+    }
+    let unmet = job.spec.after.iter().find_map(|leader| need(leader).filter(|need| !need.meets(leader.on)));
+    let unmet = unmet.map(|need| format!("run {} of job {} has ended as {}", need.run, need.job, need.state));
+    let paused = || job.record(&draft.state).paused.then(|| "the job is paused".to_owned());
+    match unmet.or_else(paused).or_else(|| job.obstacle(&draft.state)) {
+        Some(why) => job.end(draft, run, RunState::Skipped, why),
+        None => job.admit(draft, Run { ready_at: draft.now.timestamp(), ..run }),
+    }
+}
+
+/// A job above this one that still works for the same time. What is noted of that branch is from an earlier one.
+fn still_running(draft: &mut Draft<'_>, job: &Job<'_>, run: &Run) -> Option<String> {
+    if job.spec.after.len() < 2 {
+        return None;
+    }
+    let state = &draft.state;
+    let works = |name: &String| {
+        let runs = state.service_named(name).map(|leader| state.runs_of(&leader.id)).unwrap_or_default();
+        runs.iter().any(|other| !other.state.has_ended() && other.due == run.due)
+    };
+    let found = leaders(state, &run.job, &job.spec).into_keys().find(works)?;
+    // That job may be removed, and then nobody tells this one.
+    let step = LOOK.as_secs().cast_signed();
+    let soon = jiff::Timestamp::from_second((draft.now.timestamp().as_second() / step + 1) * step);
+    draft.wake(soon.ok()?.into());
+    Some(found)
+}

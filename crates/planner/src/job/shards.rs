@@ -1,0 +1,320 @@
+//! The shards of a run. Each has at most one task at a time. A task that has ended becomes an attempt in the run's record, and
+//! is deleted in the same batch.
+
+use super::Job;
+use crate::assignment::serves;
+use crate::constraint::Constraints;
+use crate::draft::Draft;
+use crate::index::is_placed;
+use crate::object::ObjectRef;
+use crate::orchestrator::{Fitness, Place, fitness, is_lost, new_task, place, wanted};
+use crate::state::State;
+use gantry_model::duration;
+use gantry_model::id::NodeId;
+use gantry_model::job::{Attempt, AttemptState, Call, JobSpec, Run, RunState, Shard, Work};
+use gantry_model::service::TaskSpec;
+use gantry_model::task::{Task, TaskState};
+use gantry_model::time::Time;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Pauses between retries stop growing here.
+const LONGEST_PAUSE: Duration = Duration::from_secs(60 * 60);
+/// A shard that is interrupted so often has failed. Each attempt is a record in the store.
+const MOST_INTERRUPTIONS: usize = 100;
+/// So many characters of a task's error are kept.
+const LONGEST_REASON: usize = 500;
+
+/// The present tasks of a run, by their shards.
+pub(super) fn tasks(state: &State, run: &Run) -> BTreeMap<usize, Arc<Task>> {
+    let present = state.tasks_and_calls(&run.job_id).filter(|task| task.desired_state != TaskState::Remove);
+    let shard = |task: &Task| Some(task.work.as_ref().filter(|work| work.run == run.number)?.shard);
+    present.filter_map(|task| Some((shard(task)?, Arc::clone(task)))).collect()
+}
+
+/// Starts a run whose turn has come.
+pub(super) fn start(draft: &mut Draft<'_>, job: &Job<'_>, run: Run) {
+    advance(draft, job, Run { state: RunState::Running, started_at: Some(draft.now.timestamp()), ..run });
+}
+
+/// Records what has ended, starts what is next, and ends the run if nothing is.
+pub(super) fn advance(draft: &mut Draft<'_>, job: &Job<'_>, mut run: Run) {
+    let Ok(constraints) = Constraints::parse(&job.service.spec.task_template.placement.constraints) else {
+        return;
+    };
+    if job.spec.is_stopped() && run.state == RunState::Running {
+        (run.state, run.reason) = (RunState::Stopping, "the service has 0 replicas".to_owned());
+    }
+    let mut going = Going { draft, job, constraints, run };
+    for (shard, task) in tasks(&going.draft.state, &going.run) {
+        if let Some(ended) = going.watch(&task)
+            && let Some(shard) = going.run.shards.get_mut(shard)
+        {
+            shard.attempts.push(ended);
+        }
+    }
+    if going.run.state == RunState::Running {
+        going.fill();
+    }
+    going.conclude();
+}
+
+/// A run on its way through one plan.
+struct Going<'g, 'p> {
+    draft: &'g mut Draft<'p>,
+    job: &'g Job<'g>,
+    constraints: Constraints,
+    run: Run,
+}
+
+impl Going<'_, '_> {
+    /// Stops a task that must not go on. Returns its attempt if that is over.
+    fn watch(&mut self, task: &Task) -> Option<Attempt> {
+        let spec = &self.job.spec;
+        let fitness = fitness(self.draft, task, &self.constraints);
+        let is_stopping = self.run.state == RunState::Stopping;
+        let is_late = !spec.timeout.is_zero()
+            && task.running_at.is_some()
+            && self.draft.passed(task.running_at, spec.timeout);
+        if task.status.state.is_terminal() {
+            self.draft.delete(ObjectRef::Task(task.id.clone()));
+            let attempt = attempt(&self.draft.state, task);
+            let (state, reason) = match task.status.state {
+                TaskState::Shutdown if wanted(task) => return Some(attempt),
+                TaskState::Shutdown if is_stopping => (attempt.state, self.run.reason.clone()),
+                TaskState::Shutdown if is_late => {
+                    (AttemptState::Failed, format!("it took longer than {}", duration::format(spec.timeout)))
+                }
+                TaskState::Shutdown if fitness == Fitness::Fit => {
+                    (attempt.state, "a more urgent job needed its room".to_owned())
+                }
+                TaskState::Shutdown => (attempt.state, "it had to leave its node".to_owned()),
+                _ => return Some(attempt),
+            };
+            return Some(Attempt { state, reason, ..attempt });
+        }
+        // A singleton is waited for until its lease has run out.
+        if fitness == Fitness::Lost && !task.spec.singleton {
+            self.draft.desire(task, TaskState::Remove);
+            let reason = "its node does not answer".to_owned();
+            let ended_at = Some(self.draft.now.timestamp());
+            return Some(Attempt {
+                state: AttemptState::Interrupted,
+                reason,
+                ended_at,
+                ..attempt(&self.draft.state, task)
+            });
+        }
+        // What can't go on elsewhere may finish on a drained node.
+        let moves = fitness == Fitness::Unwanted && spec.failover && !spec.each_node && task.call().is_none();
+        let is_in_vain = !is_placed(task)
+            && (task.spec_version != self.job.service.spec_version || self.is_out(&task.node_id));
+        if is_stopping || is_late || moves || is_in_vain {
+            self.draft.desire(task, TaskState::Shutdown);
+        }
+        None
+    }
+
+    /// Whether a shard is bound to a node on which nothing can start.
+    fn is_out(&mut self, node: &NodeId) -> bool {
+        let known = self.draft.state.node(node);
+        let is_closed =
+            known.is_none_or(|node| place(node, self.job.service, &self.constraints) == Place::Closed);
+        !node.is_empty() && (is_closed || is_lost(self.draft, node))
+    }
+
+    /// Gives a task to the shards that need one, as far as the job allows.
+    fn fill(&mut self) {
+        if self.run.shards.is_empty() {
+            self.run.shards = self.dealt();
+        }
+        let spec = &self.job.spec;
+        let present = tasks(&self.draft.state, &self.run);
+        let mut room =
+            if spec.parallel == 0 { usize::MAX } else { spec.parallel.saturating_sub(present.len()) };
+        let mut hosts = self.free_hosts();
+        for number in (0..self.run.shards.len()).filter(|number| !present.contains_key(number)) {
+            let shard = &self.run.shards[number];
+            let (node, since) = (shard.node_id.clone(), shard.attempts.last().and_then(|last| last.ended_at));
+            if !pause(spec, shard)
+                .is_some_and(|pause| pause.is_zero() || self.draft.passed(since.map(Time::from), pause))
+            {
+                continue;
+            }
+            if self.is_out(&node) {
+                let (reason, ended_at) =
+                    ("its node is not available".to_owned(), Some(self.draft.now.timestamp()));
+                self.run.shards[number].attempts.push(Attempt {
+                    state: AttemptState::Failed,
+                    reason,
+                    ended_at,
+                    ..Attempt::default()
+                });
+                continue;
+            }
+            let host = hosts.iter().position(|host| node.is_empty() || host.node_id == node);
+            if room > 0 && host.is_some() == spec.resident.is_some() {
+                room -= 1;
+                let host = host.map(|place| hosts.remove(place));
+                self.put_task(number, host.as_deref());
+            }
+        }
+    }
+
+    fn dealt(&self) -> Vec<Shard> {
+        if !self.job.spec.each_node {
+            return self.job.spec.shards.clone();
+        }
+        let nodes = self.draft.state.nodes().sorted().into_iter();
+        let mut shards: Vec<Shard> = nodes
+            .filter(|node| place(node, self.job.service, &self.constraints) == Place::Open)
+            .map(|node| Shard {
+                name: node.description.hostname.clone(),
+                node_id: node.id.clone(),
+                ..Shard::default()
+            })
+            .collect();
+        shards.sort_by(|a, b| a.name.cmp(&b.name));
+        shards
+    }
+
+    /// The warm containers of a resident job that have nothing to do.
+    fn free_hosts(&self) -> Vec<Arc<Task>> {
+        let state = &self.draft.state;
+        let all = || state.tasks_and_calls(&self.run.job_id);
+        let busy: BTreeSet<_> = all().filter_map(|task| Some(&task.call()?.host)).collect();
+        let is_free =
+            |task: &&Arc<Task>| task.work.is_none() && serves(state, task) && !busy.contains(&task.id);
+        let mut free: Vec<Arc<Task>> = all().filter(is_free).cloned().collect();
+        free.sort_unstable_by(|a, b| (a.slot, &a.id).cmp(&(b.slot, &b.id)));
+        free
+    }
+
+    fn put_task(&mut self, number: usize, host: Option<&Task>) {
+        let (spec, shard) = (&self.job.spec, &self.run.shards[number]);
+        let work = Work {
+            run: self.run.number,
+            due: self.run.due,
+            shard: number,
+            shards: self.run.shards.len(),
+            name: shard.name.clone(),
+            parameter: shard.parameter.clone(),
+            attempt: shard.attempts.len() + 1,
+            priority: spec.priority,
+            call: host.zip(spec.resident.clone()).map(|(host, by)| Call { host: host.id.clone(), by }),
+        };
+        let mut task = Task {
+            slot: if spec.each_node { 0 } else { number as u64 + 1 },
+            node_id: shard.node_id.clone(),
+            desired_state: TaskState::Complete,
+            work: Some(Box::new(work)),
+            ..new_task(self.draft, self.job.service)
+        };
+        // The node needs none of the settings, and the address of a web hook may be secret.
+        task.service_labels.retain(|key, _| !key.starts_with(gantry_model::job::PREFIX));
+        if let Some(host) = host {
+            task.spec = TaskSpec { singleton: host.spec.singleton, ..TaskSpec::default() }.into();
+            task.host_ports.clear();
+            task.node_id.clone_from(&host.node_id);
+            task.status.state = TaskState::Assigned;
+        }
+        self.run.tasks += 1;
+        self.draft.put_task(task);
+    }
+
+    /// Writes the run, as ended if it is.
+    fn conclude(self) {
+        let Self { draft, job, run, .. } = self;
+        let present = tasks(&draft.state, &run);
+        let has_begun = run.attempts().next().is_some() || present.values().any(|task| is_placed(task));
+        let is_over = present.is_empty() && run.shards.iter().all(|shard| pause(&job.spec, shard).is_none());
+        if run.state == RunState::Stopping && present.is_empty() {
+            let reason = run.reason.clone();
+            job.end(draft, run, RunState::Stopped, reason);
+        } else if is_over && !run.shards.is_empty() {
+            match failure(&run) {
+                Some(reason) => job.end(draft, run, RunState::Failed, reason),
+                None => job.end(draft, run, RunState::Succeeded, String::new()),
+            }
+        } else if !has_begun && job.is_overdue(draft, &run) {
+            let why = hindrance(&draft.state, &run).unwrap_or_default();
+            present.values().for_each(|task| draft.desire(task, TaskState::Remove));
+            job.miss(draft, run, &why);
+        } else {
+            draft.put_run(run);
+        }
+    }
+}
+
+/// What a run waits for whose turn has come, if nothing of it has a node.
+pub(super) fn hindrance(state: &State, run: &Run) -> Option<String> {
+    let present = tasks(state, run);
+    match present.values().next() {
+        _ if present.values().any(|task| is_placed(task)) => None,
+        Some(task) => Some(task.status.err.clone()),
+        None if run.shards.is_empty() => Some("no node is suitable".to_owned()),
+        None => {
+            run.attempts().next().is_none().then(|| "none of its containers is ready and free".to_owned())
+        }
+    }
+}
+
+/// The pause between a shard's last attempt and its next; `None` if there is no next.
+fn pause(spec: &JobSpec, shard: &Shard) -> Option<Duration> {
+    let is_excused = |attempt: &Attempt| attempt.state == AttemptState::Interrupted && spec.failover;
+    let excused = shard.attempts.iter().filter(|attempt| is_excused(attempt)).count();
+    let failed = shard.attempts.len() - excused;
+    if shard.has_succeeded() || failed > spec.retries || excused >= MOST_INTERRUPTIONS {
+        return None;
+    }
+    if shard.attempts.last().is_none_or(is_excused) {
+        return Some(Duration::ZERO);
+    }
+    Some(spec.backoff.saturating_mul(1 << (failed - 1).min(31)).min(LONGEST_PAUSE.max(spec.backoff)))
+}
+
+/// Why a run has failed whose shards have all ended.
+fn failure(run: &Run) -> Option<String> {
+    let mut failed = run.shards.iter().filter(|shard| !shard.has_succeeded());
+    let first = failed.next()?;
+    let reason = first.attempts.last().map(|last| last.reason.clone()).unwrap_or_default();
+    Some(match failed.count() {
+        _ if run.shards.len() == 1 => reason,
+        0 => format!("shard {}: {reason}", first.name),
+        more => format!("shard {} and {more} more: {reason}", first.name),
+    })
+}
+
+/// What a task says of itself, as an attempt.
+pub(super) fn attempt(state: &State, task: &Task) -> Attempt {
+    let status = &task.status;
+    let code =
+        status.container_status.as_ref().map(|container| container.exit_code).filter(|code| *code != 0);
+    let (outcome, exit_code) = match status.state {
+        TaskState::Running => (AttemptState::Running, None),
+        TaskState::Complete => (AttemptState::Succeeded, Some(0)),
+        TaskState::Failed | TaskState::Rejected => (AttemptState::Failed, code),
+        ended if ended.is_terminal() => (AttemptState::Interrupted, code),
+        _ => (AttemptState::Pending, None),
+    };
+    let node_id = if is_placed(task) { task.node_id.clone() } else { NodeId::default() };
+    // The report of a short program's end may be the first one.
+    let started_at = task.running_at.or(task.ended_at.filter(|_| exit_code.is_some()));
+    Attempt {
+        task_id: task.id.clone(),
+        node: state.node(&node_id).map(|node| node.description.hostname.clone()).unwrap_or_default(),
+        node_id,
+        state: outcome,
+        started_at: started_at.map(Time::timestamp),
+        ended_at: task.ended_at.map(Time::timestamp),
+        exit_code,
+        reason: status
+            .err
+            .trim_start_matches("task: ")
+            .chars()
+            .filter(|c| *c != '\0')
+            .take(LONGEST_REASON)
+            .collect(),
+    }
+}

@@ -1,0 +1,165 @@
+//! Jobs and runs as clients see them, and what is wrong with them.
+
+use super::{Job, graph, shards};
+use crate::state::State;
+use gantry_model::duration;
+use gantry_model::id::ServiceId;
+use gantry_model::job::{
+    self as model, Attempt, AttemptState, JobRecord, JobState, Run, RunState, Trouble, TroubleKind, Work,
+    is_job,
+};
+use gantry_model::service::Service;
+use gantry_model::task::{Task, TaskState, TaskStatus};
+use jiff::{SignedDuration, Timestamp};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A job is failing after so many failures in a row.
+const FAILING: u64 = 3;
+/// A run is late if it has not started after this time.
+const LATE: SignedDuration = SignedDuration::from_secs(30);
+/// A run is stuck if it takes so many times as long as the longest one that has succeeded, and `LATE` more.
+const STUCK: i32 = 5;
+/// The same limit for a job that has never succeeded.
+const ENDLESS: SignedDuration = SignedDuration::from_hours(24);
+
+/// A run with its present attempts, and with what it waits for.
+pub fn shown(state: &State, run: &Run) -> Run {
+    let mut shown = run.clone();
+    for (number, task) in shards::tasks(state, run) {
+        if let Some(shard) = shown.shards.get_mut(number) {
+            shard.attempts.push(shards::attempt(state, &task));
+        }
+    }
+    if let Some(why) = hindrance(state, run) {
+        shown.reason = why;
+    }
+    shown
+}
+
+fn hindrance(state: &State, run: &Run) -> Option<String> {
+    match run.state {
+        RunState::Waiting => Some("it waits for its turn".to_owned()),
+        RunState::Running => shards::hindrance(state, run),
+        _ => None,
+    }
+}
+
+/// The tasks of a run that may have a log, with what a node needs to find it. The store no longer has those that have ended.
+/// Without names, all shards count.
+pub fn logged(state: &State, run: &Run, names: &[String]) -> Vec<Task> {
+    let shards =
+        shown(state, run).shards.into_iter().filter(|shard| names.is_empty() || names.contains(&shard.name));
+    let has_begun = |attempt: &Attempt| attempt.state != AttemptState::Pending && !attempt.node_id.is_empty();
+    let task = |attempt: Attempt| {
+        let state =
+            if attempt.state == AttemptState::Running { TaskState::Running } else { TaskState::Shutdown };
+        Task {
+            id: attempt.task_id,
+            service_id: run.job_id.clone(),
+            node_id: attempt.node_id,
+            status: TaskStatus { state, ..TaskStatus::default() },
+            work: Some(Box::new(Work { run: run.number, ..Work::default() })),
+            ..Task::default()
+        }
+    };
+    shards.flat_map(|shard| shard.attempts).filter(has_begun).map(task).collect()
+}
+
+/// The runs of a job and of the jobs below it that have the same origin as this one, the oldest first.
+pub fn related(state: &State, service: &Arc<Service>, run: &Arc<Run>) -> Vec<Arc<Run>> {
+    let Some(origin) = &run.origin else { return vec![Arc::clone(run)] };
+    let all =
+        graph::with_all_followers(state, service).into_iter().flat_map(|service| state.runs_of(&service.id));
+    let mut runs: Vec<Arc<Run>> = all.filter(|other| graph::belongs(other, origin)).collect();
+    runs.sort_by_key(|run| run.started_at.or(run.ended_at).unwrap_or(Timestamp::MAX));
+    runs
+}
+
+/// A service as a job; `None` if it is none.
+pub fn summary(state: &State, service: &Service, now: Timestamp) -> Option<model::Job> {
+    let job = Job::of(service)?;
+    let (record, runs) = (job.record(state), state.runs_of(&service.id));
+    let furthest = runs.iter().map(|run| run.state).filter(|state| !state.has_ended()).max();
+    let last = runs.iter().rfind(|run| run.state.has_ended() && run.state != RunState::Skipped);
+    Some(model::Job {
+        id: service.id.clone(),
+        name: service.spec.name.clone(),
+        state: match furthest {
+            _ if job.spec.is_stopped() => JobState::Stopped,
+            _ if record.paused => JobState::Paused,
+            Some(RunState::Running | RunState::Stopping) => JobState::Running,
+            Some(_) => JobState::Waiting,
+            None => JobState::Idle,
+        },
+        next: record.next,
+        last: last.map(|run| Run { shards: Vec::new(), ..Run::clone(run) }),
+        trouble: trouble(state, &job, now),
+        settings: job.spec,
+        spec: None,
+    })
+}
+
+/// The names of the jobs with which something is wrong. Jobs that rest are not read.
+pub fn troubles(state: &State, now: Timestamp) -> Vec<(String, Trouble)> {
+    let odd =
+        state.jobs().iter().filter(|record| record.failures >= FAILING || overdue(record, now).is_some());
+    let mut ids: BTreeSet<&ServiceId> = odd.map(|record| &record.id).collect();
+    ids.extend(state.open_runs().map(|run| &run.job_id));
+    let leaderless = state.indexes.followers.iter().filter(|(leader, _)| is_absent(state, leader));
+    ids.extend(leaderless.flat_map(|(_, followers)| followers));
+    let jobs = ids.into_iter().filter_map(|id| Job::of(state.service(id)?));
+    jobs.filter_map(|job| Some((job.service.spec.name.clone(), trouble(state, &job, now)?))).collect()
+}
+
+/// Whether no job has this name.
+pub fn is_absent(state: &State, name: &str) -> bool {
+    !state.service_named(name).is_some_and(|service| is_job(&service.spec))
+}
+
+fn overdue(record: &JobRecord, now: Timestamp) -> Option<Timestamp> {
+    record.next.filter(|next| now.duration_since(*next) > LATE)
+}
+
+/// The worst that is wrong with a job.
+fn trouble(state: &State, job: &Job<'_>, now: Timestamp) -> Option<Trouble> {
+    let (record, runs) = (job.record(state), state.runs_of(&job.service.id));
+    let since = |time: Timestamp| words(now.duration_since(time));
+    let rests = record.paused || job.spec.is_stopped();
+    let failing = (record.failures >= FAILING && !rests).then(|| {
+        let last = runs.iter().rfind(|run| run.state.is_failure()).map(|run| format!(": {}", run.reason));
+        format!("its last {} runs have failed{}", record.failures, last.unwrap_or_default())
+    });
+    let absent = job.spec.after.iter().find(|leader| is_absent(state, &leader.job));
+    let absent = absent.map(|leader| format!("it follows job {}, which does not exist", leader.job));
+    let mut old = runs.iter().filter(|run| now.duration_since(run.ready_at) > LATE);
+    let waiting = old.find_map(|run| {
+        let why = hindrance(state, run).filter(|why| !why.is_empty())?;
+        Some(format!("run {} was due {} ago: {why}", run.number, since(run.ready_at)))
+    });
+    let unmade = overdue(&record, now)
+        .map(|next| format!("a run was due {} ago, and no leader has made it", since(next)));
+    let found = [
+        (TroubleKind::Failing, failing),
+        (TroubleKind::Stuck, absent.or_else(|| stuck(state, &runs, now))),
+        (TroubleKind::Late, waiting.or(unmade)),
+    ];
+    found.into_iter().find_map(|(kind, detail)| Some(Trouble { kind, detail: detail? }))
+}
+
+fn stuck(state: &State, runs: &[Arc<Run>], now: Timestamp) -> Option<String> {
+    let took = |run: &Arc<Run>| Some(run.ended_at.unwrap_or(now).duration_since(run.started_at?));
+    let usual = runs.iter().filter(|run| run.state == RunState::Succeeded).filter_map(took).max();
+    let limit = usual.map_or(ENDLESS, |usual| usual * STUCK + LATE);
+    let run = runs
+        .iter()
+        .find(|run| !run.state.has_ended() && took(run) > Some(limit) && hindrance(state, run).is_none())?;
+    let usual =
+        usual.map(|usual| format!(", and earlier ones took {} at most", words(usual))).unwrap_or_default();
+    Some(format!("run {} has taken {} so far{usual}", run.number, words(took(run)?)))
+}
+
+fn words(span: SignedDuration) -> String {
+    duration::format(Duration::from_secs(span.as_secs().unsigned_abs().max(1)))
+}

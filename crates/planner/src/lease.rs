@@ -1,0 +1,39 @@
+//! Leases: why a singleton never runs twice at a time.
+//!
+//! Each answer to a heartbeat gives a node a lease, counted from the moment when it *sent* the heartbeat. The node kills the
+//! tasks of singletons when the lease runs out. The leader counts from the moment when it *got* the heartbeat, or from the
+//! beginning of its term, and a little longer. Then it fences the node: it gives up these tasks, so that others may start. Both
+//! sides only measure durations, so their clocks need not agree.
+
+use crate::change::Change;
+use crate::object::Object;
+use crate::state::State;
+use gantry_model::id::NodeId;
+use gantry_model::node::Node;
+use gantry_model::task::{TaskState, TaskStatus};
+use jiff::Timestamp;
+
+/// The nodes that do not answer, or were removed.
+pub fn silent(state: &State) -> impl Iterator<Item = &NodeId> {
+    state.indexes.silent.iter()
+}
+
+/// The changes that give up the singletons of a silent node whose lease has run out. Empty if it has none.
+pub fn fence(state: &State, node: &NodeId, now: Timestamp) -> Vec<Change> {
+    let held =
+        state.tasks_of_node(node).filter(|task| task.spec.singleton && !task.status.state.is_terminal());
+    let status = TaskStatus {
+        timestamp: Some(now.into()),
+        state: TaskState::Orphaned,
+        message: "orphaned".to_owned(),
+        err: "its node does not answer, and the lease has run out".to_owned(),
+        ..TaskStatus::default()
+    };
+    let mut changes: Vec<Change> =
+        held.map(|task| Change::Status { task: task.id.clone(), status: status.clone() }).collect();
+    if let Some(node) = state.node(node).filter(|_| !changes.is_empty()) {
+        // A node that comes back changes its version before it gets a lease. Then the store refuses all of this.
+        changes.push(Change::replace(Object::Node(Box::new(Node::clone(node)))));
+    }
+    changes
+}

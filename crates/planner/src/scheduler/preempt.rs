@@ -1,0 +1,109 @@
+//! Preemption: a job that finds no room stops tasks of less urgent jobs. Those start again when there is room. Services are never
+//! stopped for a job.
+
+use super::filter::{Filter, Requirements, Seen};
+use crate::draft::Draft;
+use crate::index::{holds_resources, is_live};
+use crate::state::State;
+use crate::table::Handle;
+use gantry_model::id::NodeId;
+use gantry_model::job::JobSpec;
+use gantry_model::node::Node;
+use gantry_model::task::{Task, TaskState};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The room that is being cleared in one plan.
+#[derive(Default)]
+pub struct Claims {
+    /// What waiting tasks count on, by node: billionths of a CPU, and bytes.
+    promised: BTreeMap<NodeId, (i64, i64)>,
+    /// The priority and the name of the most urgent job among them.
+    first: Option<(i32, String)>,
+}
+
+fn reserved(task: &Task) -> (i64, i64) {
+    task.spec.resources.reservations.as_ref().map_or((0, 0), |has| (has.nano_cpus, has.memory_bytes))
+}
+
+fn priority(task: &Task) -> i32 {
+    task.work.as_ref().map_or(i32::MAX, |work| work.priority)
+}
+
+impl Claims {
+    /// Why a task must wait, if it might take the room that is being cleared. Otherwise those that were stopped would be back
+    /// before the last of them has ended.
+    pub fn hold_back(&self, task: &Task) -> Option<String> {
+        let (urgent, job) = self.first.as_ref()?;
+        (priority(task) < *urgent && reserved(task) != (0, 0))
+            .then(|| format!("room is being made for job {job}"))
+    }
+
+    /// Clears room for those of a job's tasks that have found no node, where that stops the fewest others.
+    pub fn make_room(&mut self, draft: &mut Draft<'_>, tasks: &[Handle]) {
+        for handle in tasks {
+            let waits =
+                |task: &&Arc<Task>| task.status.state == TaskState::Pending && reserved(task) != (0, 0);
+            let Some(task) = draft.state.tasks.at(*handle).filter(waits).cloned() else { continue };
+            let (state, needs) = (&draft.state, Requirements::of(&task));
+            let nodes =
+                state.nodes().iter().filter(|node| task.node_id.is_empty() || node.id == task.node_id);
+            let ways =
+                nodes.filter_map(|node| Some((self.victims(state, node, &task, &needs)?, node.id.clone())));
+            match ways.min_by_key(|(victims, node)| (victims.len(), node.clone())) {
+                Some((victims, node)) => {
+                    victims.iter().for_each(|victim| draft.desire(victim, TaskState::Shutdown));
+                    let promised = self.promised.entry(node).or_default();
+                    *promised = (promised.0 + needs.nano_cpus, promised.1 + needs.memory_bytes);
+                    self.first.get_or_insert_with(|| (priority(&task), task.service_name.clone()));
+                }
+                // The others have the same needs.
+                None if task.node_id.is_empty() => return,
+                None => {}
+            }
+        }
+    }
+
+    /// The tasks that must stop until this one fits on a node; `None` if it never would.
+    fn victims(
+        &self,
+        state: &State,
+        node: &Node,
+        task: &Task,
+        needs: &Requirements,
+    ) -> Option<Vec<Arc<Task>>> {
+        let seen = Seen::new(state, node);
+        if !Filter::ALL.into_iter().all(|filter| filter == Filter::Resources || filter.passes(needs, seen)) {
+            return None;
+        }
+        let (has, promised) =
+            (&node.description.resources, self.promised.get(&node.id).copied().unwrap_or_default());
+        let mut free = (has.nano_cpus - promised.0, has.memory_bytes - promised.1);
+        let without =
+            |free: (i64, i64), other: &Task| (free.0 - reserved(other).0, free.1 - reserved(other).1);
+        let staying = state.tasks_of_node(&node.id).filter(|other| holds_resources(other) && is_live(other));
+        let (mut lesser, others): (Vec<_>, Vec<_>) = staying
+            .cloned()
+            .partition(|other| priority(other) < priority(task) && starts_again(state, other));
+        free = others.iter().fold(free, |free, other| without(free, other));
+        if !needs.fit_into(free.0, free.1) {
+            return None;
+        }
+        // The more urgent ones are spared first, then those that have worked longest.
+        lesser.sort_unstable_by_key(|other| (Reverse(priority(other)), other.created_at, other.id.clone()));
+        lesser.retain(|other| {
+            let left = without(free, other);
+            let is_spared = needs.fit_into(left.0, left.1);
+            free = if is_spared { left } else { free };
+            !is_spared
+        });
+        Some(lesser)
+    }
+}
+
+/// Whether a task's work would be done later if it is stopped now.
+fn starts_again(state: &State, task: &Task) -> bool {
+    let job = state.service(&task.service_id).and_then(|service| JobSpec::of(&service.spec).ok()?);
+    job.is_some_and(|job| job.failover)
+}

@@ -1,0 +1,103 @@
+//! A snapshot: the state as it is saved and sent.
+
+use super::State;
+use crate::object::{ClusterNetwork, ClusterRecord, Object};
+use crate::table::{Keyed, Table};
+use gantry_model::job::{JobRecord, Run};
+use gantry_model::node::Node;
+use gantry_model::secret::{Config, Secret};
+use gantry_model::service::Service;
+use gantry_model::task::Task;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::sync::Arc;
+
+/// The form of the state in a snapshot: the sorted objects, without the indexes.
+#[derive(Serialize)]
+struct Outgoing<'s> {
+    index: u64,
+    cluster: Option<&'s ClusterRecord>,
+    nodes: Vec<&'s Node>,
+    services: Vec<&'s Service>,
+    tasks: Vec<&'s Task>,
+    networks: Vec<&'s ClusterNetwork>,
+    secrets: Vec<&'s Secret>,
+    configs: Vec<&'s Config>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    jobs: Vec<&'s JobRecord>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    runs: Vec<&'s Run>,
+}
+
+#[derive(Deserialize)]
+struct Incoming {
+    index: u64,
+    cluster: Option<ClusterRecord>,
+    nodes: Vec<Node>,
+    services: Vec<Service>,
+    tasks: Vec<Task>,
+    networks: Vec<ClusterNetwork>,
+    secrets: Vec<Secret>,
+    configs: Vec<Config>,
+    #[serde(default)]
+    jobs: Vec<JobRecord>,
+    #[serde(default)]
+    runs: Vec<Run>,
+}
+
+fn listed<T: Keyed>(table: &Table<T>) -> Vec<&T> {
+    table.sorted().into_iter().map(Arc::as_ref).collect()
+}
+
+impl Serialize for State {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        Outgoing {
+            index: self.index,
+            cluster: self.cluster.as_deref(),
+            nodes: listed(&self.nodes),
+            services: listed(&self.services),
+            tasks: listed(&self.tasks),
+            networks: listed(&self.networks),
+            secrets: listed(&self.secrets),
+            configs: listed(&self.configs),
+            jobs: listed(&self.jobs),
+            runs: listed(&self.runs),
+        }
+        .serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for State {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let read = Incoming::deserialize(from)?;
+        let mut state = State {
+            index: read.index,
+            cluster: read.cluster.map(Arc::new),
+            secrets: read.secrets.into_iter().collect(),
+            configs: read.configs.into_iter().collect(),
+            ..State::default()
+        };
+        state.indexes.data_touched = read.index;
+        for node in read.nodes {
+            state.insert(read.index, Object::Node(Box::new(node)));
+        }
+        state.indexes.nodes_touched = read.index;
+        for network in read.networks {
+            state.indexes.network(read.index, None, Some(&network));
+            state.networks.insert(Arc::new(network));
+        }
+        for service in read.services {
+            state.insert(read.index, Object::Service(Box::new(service)));
+        }
+        for job in read.jobs {
+            state.insert(read.index, Object::Job(Box::new(job)));
+        }
+        for run in read.runs {
+            state.insert(read.index, Object::Run(Box::new(run)));
+        }
+        for mut task in read.tasks {
+            state.share_template(&mut task);
+            state.put_task(read.index, task);
+        }
+        Ok(state)
+    }
+}
