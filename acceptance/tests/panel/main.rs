@@ -183,6 +183,7 @@ fn things(bench: &Bench) {
     docker.ok(
         "service create -d --mode replicated-job --name tidy --secret door --config colours sample:1 true",
     );
+    docker.ok("service create -d --name nightly --label gantry.job.schedule=@yearly sample:1 echo dumped");
     docker.ok("service create -d --name alone sample:1");
     docker.ok("service update -d --label-add team=infra --replicas 2 alone");
     docker.ok("tag sample:1 127.0.0.1:5000/team/sample:1");

@@ -9,6 +9,7 @@ use crate::daemon::Daemon;
 use crate::http::{Hijack, Reply, websocket};
 use axum::extract::State;
 use futures_util::stream;
+use gantry_model::job;
 use gantry_model::node::Node;
 use gantry_model::service::{Service, ServiceMode};
 use gantry_model::task::{Task, TaskState};
@@ -243,6 +244,9 @@ struct ServiceRow<'a> {
     application: &'a str,
     image: &'a str,
     mode: &'static str,
+    /// Whether it is a job with runs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_runs: bool,
     /// How many tasks it shall have, or complete; none if the nodes decide.
     #[serde(skip_serializing_if = "Option::is_none")]
     wanted: Option<u64>,
@@ -256,6 +260,7 @@ fn service_row(service: &Service) -> ServiceRow<'_> {
     let spec = &service.spec;
     let label = |name: &&str| spec.labels.get(*name).map(String::as_str);
     let wanted = match spec.mode {
+        _ if job::is_transient(spec) => Some(0),
         ServiceMode::Replicated { .. } => service.replicas(),
         ServiceMode::ReplicatedJob { total_completions, .. } => Some(total_completions),
         ServiceMode::Global | ServiceMode::GlobalJob => None,
@@ -266,6 +271,7 @@ fn service_row(service: &Service) -> ServiceRow<'_> {
         application: APPLICATION.iter().find_map(label).unwrap_or_default(),
         image: spec.task_template.container_spec.as_ref().map_or("", |container| &container.image),
         mode: spec.mode.as_str(),
+        has_runs: job::is_job(spec),
         wanted,
         ports: &service.endpoint.ports,
         update: service.update_status.as_ref(),

@@ -39,6 +39,7 @@ export interface Service {
   Application?: string;
   Image: string;
   Mode: string;
+  HasRuns?: boolean;
   Wanted?: number;
   Ports?: Port[];
   Update?: { State: string; Message: string; StartedAt?: string; CompletedAt?: string };

@@ -59,6 +59,7 @@ const MOODS: Record<string, Mood> = {
   running: "good", ready: "good", complete: "good", healthy: "good", active: "good", completed: "good",
   failed: "bad", rejected: "bad", orphaned: "bad", down: "bad", unhealthy: "bad", dead: "bad", disconnected: "bad",
   paused: "bad", rollback_paused: "bad", rollback_completed: "bad",
+  succeeded: "good", idle: "good", missed: "bad", failing: "bad", stuck: "bad", late: "bad", skipped: "off", stopped: "off",
   exited: "off", shutdown: "off", remove: "off", created: "off", drain: "off", pause: "off", unknown: "off",
 };
 

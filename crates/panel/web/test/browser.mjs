@@ -135,6 +135,13 @@ const CASES = {
     await open(page, "Services");
     await follow(page, "tidy");
     await see(page, "1 of 1 done");
+    await open(page, "Services");
+    await follow(page, "nightly");
+    await see(page, "@yearly (UTC)");
+    await page.getByRole("button", { name: "Run", exact: true }).click();
+    await page.getByRole("dialog").getByRole("button", { name: "Run", exact: true }).click();
+    await page.getByRole("button", { name: "Show run 1" }).click();
+    for (const text of ["succeeded", "dumped"]) await see(page, text);
     await open(page, "Secrets");
     await follow(page, "door");
     await see(page, "Used by 1 service");

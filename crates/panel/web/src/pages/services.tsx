@@ -10,6 +10,7 @@ import { Specification } from "../specification";
 import { ask, Card, Facts, List, Page, State, Tabs, chosenTab, usePolled, type Row } from "../ui";
 import { ago, image, many } from "../words";
 import { Happened, isAbout } from "./events";
+import { JobList, Runs } from "./runs";
 
 /** Where people reach published ports: at the address of this page, or at the node that answers if this is the user's own machine. */
 function host(): string {
@@ -31,6 +32,7 @@ export function Ports({ service }: { service: Service }) {
 }
 
 const isJob = (service: Service) => service.Mode.endsWith("job");
+const isTransient = (service: Service) => Boolean(service.HasRuns) && service.Wanted === 0;
 
 /** Where an image of the service is: on a node that runs it. */
 function wayToImage(service: Service): string {
@@ -54,7 +56,7 @@ export function ServiceList({ of, label, none, isOfOne = false }: { of: Service[
 }
 
 export function Services() {
-  const all = [...services.value.values()];
+  const all = [...services.value.values()].filter((service) => !service.HasRuns);
   const jobs = all.filter(isJob);
   const others = all.filter((service) => !isJob(service));
   return (
@@ -63,6 +65,7 @@ export function Services() {
         <ServiceList of={others} label="services" none="No service yet. `gantry up` starts an application from its Compose file." />
       </Card>
       {jobs.length > 0 && <Card title={many(jobs.length, "job")}><ServiceList of={jobs} label="jobs" none="" /></Card>}
+      {all.length < services.value.size && <JobList />}
     </Page>
   );
 }
@@ -70,6 +73,7 @@ export function Services() {
 export function Health({ service }: { service: Service }) {
   const { running, done, wanted } = count(service);
   if (service.Update?.State === "updating") return <State state="updating" as="busy" />;
+  if (isTransient(service)) return <State state={running > 0 ? "running" : "between runs"} as="good" />;
   if (wanted === 0) return <State state="stopped" as="off" />;
   if (isJob(service)) return <State state={`${done} of ${wanted} done`} as={done >= wanted ? "good" : "busy"} />;
   const isTroubled = current(service).some((task) => task.Error);
@@ -88,7 +92,7 @@ function actions(service: Service) {
   const again = isJob(service) ? "Run again" : "Restart";
   return (
     <>
-      {service.Mode === "replicated" && (
+      {service.Mode === "replicated" && !isTransient(service) && (
         <button type="button" onClick={() => ask({
           title: `Scale ${name}`, verb: "Scale",
           input: { label: "Number of containers", type: "number", min: 0, value: String(service.Wanted ?? 1) },
@@ -102,11 +106,11 @@ function actions(service: Service) {
         command: (image) => `gantry service update --image ${image} ${name}`,
         run: (image) => update(id, (spec) => (spec.TaskTemplate.ContainerSpec.Image = image)),
       })}>Update</button>
-      <button type="button" onClick={() => ask({
+      {!isTransient(service) && <button type="button" onClick={() => ask({
         title: `${again} ${name}`, verb: again, text: isJob(service) ? "The whole job begins anew." : "Every container is replaced, one after the other.",
         command: () => `gantry service update --force ${name}`,
         run: () => update(id, (spec) => (spec.TaskTemplate.ForceUpdate = (spec.TaskTemplate.ForceUpdate ?? 0) + 1)),
-      })}>{again}</button>
+      })}>{again}</button>}
       <button type="button" onClick={() => ask({
         title: `Roll ${name} back`, verb: "Roll back", text: "The service gets its previous specification again.",
         command: () => `gantry service rollback ${name}`,
@@ -129,11 +133,12 @@ const TABS = ["Tasks", "Log", "Usage", "Events", "Specification"];
 export function ServicePage({ id }: { id: string }) {
   const service = services.value.get(id);
   const page = ["services", id];
-  const tab = chosenTab(TABS, page);
   if (!service) return <Page title="Service"><p>There is no such service any more.</p></Page>;
+  const tabs = !service.HasRuns ? TABS : ["Runs", ...TABS.slice(isTransient(service) ? 2 : 0)];
+  const tab = chosenTab(tabs, page);
   const running = current(service).filter((task) => task.State === "running" && task.ContainerID);
   return (
-    <Page kind={isJob(service) ? "Job" : "Service"} title={service.Name} actions={actions(service)}>
+    <Page kind={isJob(service) || service.HasRuns ? "Job" : "Service"} title={service.Name} actions={actions(service)}>
       <Facts facts={[
         ["State", <Health service={service} />],
         ["Image", <ImageLink way={wayToImage(service)} name={service.Image} />],
@@ -141,7 +146,8 @@ export function ServicePage({ id }: { id: string }) {
         ["Ports", Boolean(service.Ports?.length) && <Ports service={service} />],
         ["Last update", service.Update && <><State state={service.Update.State} /> {service.Update.Message}</>],
       ]} />
-      <Tabs names={TABS} page={page} />
+      <Tabs names={tabs} page={page} />
+      {tab === "Runs" && <Runs service={service} />}
       {tab === "Tasks" && <Tasks service={service} />}
       {tab === "Log" && <Logs of={[{ way: "here", path: `/services/${id}/logs`, isService: true }]} />}
       {tab === "Usage" && <Curves of={[ofService(id, "all containers")]} each={running.map((task) => ofContainer(wayTo(task.NodeID), task.ContainerID ?? "", taskName(task)))} />}

@@ -1,0 +1,81 @@
+// Jobs with runs: their list, and the history of one with its logs.
+
+import { useState } from "preact/hooks";
+import { act, get, type Json } from "../api";
+import type { Service } from "../live";
+import { Logs } from "../logs";
+import { to } from "../route";
+import { ask, Card, Facts, List, State, Trouble, usePolled } from "../ui";
+import { ago, many } from "../words";
+
+const time = (stamp?: string) => (stamp ? new Date(stamp).toLocaleString("sv") : "");
+const took = ({ StartedAt: from, EndedAt: until }: Json) => (from && until ? `${((Date.parse(until) - Date.parse(from)) / 1000).toFixed(1)} s` : "");
+const how = (job: Json) => <State state={job.Trouble?.Kind ?? job.State} />;
+
+function when({ Settings: { Schedule: schedule, Zone: zone, After: after } }: Json): string {
+  const leaders = after.map((leader: Json) => `after ${leader.Job}${leader.On === "success" ? "" : `:${leader.On}`}`);
+  return [...(schedule ? [`${schedule} (${zone})`] : []), ...leaders].join("; ") || "on request";
+}
+
+export function JobList() {
+  const [jobs = [], trouble] = usePolled<Json[]>((signal) => get("here", "/gantry/jobs", signal), 5_000);
+  const rows = [...jobs].sort((a, b) => a.Name.localeCompare(b.Name)).map((job) => ({
+    key: job.ID,
+    text: `${job.Name} ${job.State} ${job.Trouble?.Kind ?? ""}`,
+    cells: [<a href={to("services", job.ID)}>{job.Name}</a>, how(job), when(job), job.Last ? <><State state={job.Last.State} /> {ago(job.Last.EndedAt)}</> : "", time(job.Next)],
+  }));
+  return (
+    <Card title={many(jobs.length, "job with runs", "jobs with runs")}>
+      <Trouble text={trouble} />
+      <List label="jobs with runs" head={["Name", "State", "When", "Last run", "Next run"]} rows={rows} none="" />
+    </Card>
+  );
+}
+
+export function Runs({ service: { ID: id, Name: name } }: { service: Service }) {
+  const path = `/gantry/jobs/${id}`;
+  const [read, trouble, again] = usePolled<[Json, Json[]]>((signal) => Promise.all([get("here", path, signal), get("here", `${path}/runs?limit=100`, signal)]), 2_000, id);
+  const [chosen, choose] = useState(0);
+  if (!read) return <Trouble text={trouble} />;
+  const [job, runs] = read;
+  const shown = runs.find((run) => run.Number === chosen);
+  const button = (verb: string, action: string, text: string) => (
+    <button type="button" onClick={() => ask({
+      title: `${verb} ${name}`, verb, text,
+      command: () => `gantry job ${action} ${name}`,
+      run: () => act("here", `${path}/${action}`).then(again),
+    })}>{verb}</button>
+  );
+  const buttons = (
+    <div class="actions">
+      {button("Run", "run", "The jobs that follow it run, too.")}
+      {job.State === "paused" ? button("Resume", "resume", "The times of the pause are not made up for.") : button("Pause", "pause", "What runs goes on.")}
+      {runs.some((run) => !run.EndedAt) && button("Stop", "stop", "All its open runs end.")}
+    </div>
+  );
+  return (
+    <>
+      <Trouble text={trouble} />
+      <Facts facts={[["Now", <>{how(job)} {job.Trouble?.Detail}</>], ["When", when(job)], ["Next run", time(job.Next)]]} />
+      <Card title="Runs" aside={buttons}>
+        <List label="runs" none="It has not run yet." head={["Run", "State", "Due", "Took", "Reason"]}
+          rows={runs.map((run) => ({
+            key: run.ID,
+            text: `${run.Number} ${run.State} ${run.Reason}`,
+            cells: [<button type="button" aria-pressed={run === shown} onClick={() => choose(run.Number)}>Show run {run.Number}</button>, <State state={run.State} />, time(run.Due), took(run), run.Reason],
+          }))} />
+      </Card>
+      {shown && <Attempts run={shown} />}
+      {shown && <Logs key={chosen} of={[{ way: "here", path: `${path}/runs/${chosen}/logs` }]} />}
+    </>
+  );
+}
+
+function Attempts({ run }: { run: Json }) {
+  const rows = run.Shards.flatMap((shard: Json) => (shard.Attempts ?? []).map((attempt: Json, place: number) => ({
+    key: `${shard.Name}.${place}`,
+    text: `${shard.Name} ${attempt.State} ${attempt.Node}`,
+    cells: [shard.Name, <State state={attempt.State} />, attempt.Node, took(attempt), String(attempt.ExitCode ?? ""), attempt.Reason ?? ""],
+  })));
+  return <Card title={`Attempts of run ${run.Number}`}><List label="attempts" none="None was made." head={["Shard", "State", "Node", "Took", "Exit code", "Reason"]} rows={rows} /></Card>;
+}
