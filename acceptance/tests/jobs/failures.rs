@@ -9,11 +9,13 @@ use acceptance::witness::Witness;
 use gantry_model::job::AttemptState::{Interrupted, Running, Succeeded};
 use gantry_model::job::RunState;
 use jiff::{SignedDuration, Timestamp};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 pub const CASES: &[Case<Nodes>] = &[
     ("shards of a dead node are taken over, and finished ones stay finished", failover),
     ("a run goes on while its daemon restarts, and a call is made again", restart),
+    ("a singleton ends with its monitor, and is made again", monitor),
     ("runs that were due without managers are made up for, or dropped", missed),
     ("singletons of a node that is cut off end before they start elsewhere", |nodes| {
         fenced(nodes, || nodes.playground().set_link(3, false).expect("the link"));
@@ -62,6 +64,28 @@ fn restart(nodes: &Nodes) {
     assert_eq!(begins(nodes, "long", "succeeded")[0].attempts().count(), 1);
     assert_eq!(ok(nodes, "logs long"), "begun\nended");
     has(&begins(nodes, "warm", "succeeded")[0].shards[0].attempts[0].reason, &["has restarted"]);
+}
+
+fn monitor(nodes: &Nodes) {
+    create(
+        nodes,
+        "only",
+        "--singleton --user 1000 --constraint node.hostname==node3",
+        "[ $GANTRY_ATTEMPT = 2 ] || exec sleep 600",
+    );
+    ok(nodes, "run -d only");
+    attempts(nodes, "only", 1, Running);
+    let pid = nodes.docker(3).inspect(&nodes.container_of("only").1)["State"]["Pid"].clone();
+    let status = || std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let parent =
+        status().lines().find_map(|line| Pid::from_raw(line.strip_prefix("PPid:")?.trim().parse().ok()?));
+    nodes.kill_daemon(3);
+    kill_process(parent.expect("a monitor"), Signal::KILL).expect("it is killed");
+    wait::until("the program has ended", SOON, || {
+        wait::that(status().is_empty() || status().contains("zombie"), status())
+    });
+    nodes.start_daemon(3);
+    begins(nodes, "only", "succeeded");
 }
 
 fn missed(nodes: &Nodes) {

@@ -28,11 +28,12 @@ fn overlaps(nodes: &Nodes) {
     }
     for (overlap, states) in all {
         begins(nodes, overlap, states);
-        ok(nodes, &format!("pause {overlap}"));
     }
-    has(&job(nodes, "run skip").err, &["run 1 is still running"]);
+    has(&job(nodes, "run skip").err, &["run 1 has not ended"]);
     ok(nodes, "stop queue 1");
     begins(nodes, "queue", "stopped running");
+    ok(nodes, "pause queue");
+    assert_eq!(ok(nodes, "history -q --filter state=waiting queue"), "");
 }
 
 fn retries(nodes: &Nodes) {
@@ -119,6 +120,18 @@ fn by_line(nodes: &Nodes) {
     has(&job(nodes, "run warm").err, &["it took longer than 4s"]);
     has(&ok(nodes, "run warm"), &["call 1 {", r#""run":4"#]);
     has(&ok(nodes, "logs warm 3"), &["call 3"]);
+    create(
+        nodes,
+        "loud",
+        "--resident stdin",
+        "while read l; do seq 2000 >&2; printf %16380s .; echo gantry:exit 0; done",
+    );
+    ok(nodes, "run -q loud");
+    let log = job(nodes, "logs loud");
+    assert_eq!((log.out.len(), log.err.lines().count()), (16380, 2000));
+    create(nodes, "crashes", "--resident stdin", "read l; printf boom; exit 1");
+    let ran = job(nodes, "run crashes");
+    has(&(ran.out + &ran.err), &["boom", "run 1 failed"]);
 }
 
 fn by_http(nodes: &Nodes) {

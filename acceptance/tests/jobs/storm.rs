@@ -26,7 +26,8 @@ fn with_wrong_clocks(folder: &Path) -> PathBuf {
     let script = format!(
         r#"#!/bin/sh
 case "$*" in daemon*node2*) export FAKETIME=+1h;; daemon*node3*) export FAKETIME=-1h;; esac
-[ -z "$FAKETIME" ] || export FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_DISABLE_SHM=1 NO_FAKE_STAT=1 LD_PRELOAD=/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1
+[ -z "$FAKETIME" ] || {{ echo $$ >> "$0.pids"; rm -f /dev/shm/*faketime_s?m_$$; }}
+[ -z "$FAKETIME" ] || export FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1 LD_PRELOAD=/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1
 exec {} "$@"
 "#,
         nodes::gantry().display()
@@ -36,6 +37,19 @@ exec {} "$@"
         .and_then(|()| std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)))
         .expect("a script");
     path
+}
+
+/// The folder of that script. libfaketime leaves two files in /dev/shm for each process that is killed.
+struct Faked(tempfile::TempDir);
+
+impl Drop for Faked {
+    fn drop(&mut self) {
+        for pid in std::fs::read_to_string(self.0.path().join("gantry.pids")).unwrap_or_default().lines() {
+            for name in ["faketime_shm", "sem.faketime_sem"] {
+                drop(std::fs::remove_file(format!("/dev/shm/{name}_{pid}")));
+            }
+        }
+    }
 }
 
 fn leader(nodes: &Nodes) -> usize {
@@ -79,8 +93,8 @@ fn storm((): &()) {
         .split_once(',')
         .and_then(|(jobs, seconds)| jobs.parse::<i64>().ok().zip(seconds.parse::<u32>().ok()));
     let (count, seconds) = size.expect("GANTRY_STORM is JOBS,SECONDS");
-    let (folder, witness) = (tempfile::tempdir().expect("a folder"), Witness::default());
-    let nodes = with_sample(Setup::new("storm", NODES).run_by(with_wrong_clocks(folder.path())).up());
+    let (folder, witness) = (Faked(tempfile::tempdir().expect("a folder")), Witness::default());
+    let nodes = with_sample(Setup::new("storm", NODES).run_by(with_wrong_clocks(folder.0.path())).up());
     let docker = nodes.docker(1);
     docker.ok("node demote node4 node5");
     wait::until("the clocks are known", SOON, || {

@@ -10,11 +10,15 @@ mod webhooks;
 
 use crate::manager::Manager;
 use crate::raft::store::RaftState;
+use gantry_model::id::NodeId;
+use jiff::SignedDuration;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// How often to check who leads.
 const TICK: Duration = Duration::from_millis(50);
+/// How long a new leader waits for the first heartbeats of the other managers.
+const CLOCKS: Duration = Duration::from_secs(5);
 
 /// One term of leadership, for the loops in it.
 #[derive(Clone)]
@@ -27,6 +31,21 @@ struct Term {
 }
 
 impl Term {
+    /// Waits for the clocks of the other managers, if there are jobs. This one's may have changed since it was recorded, in a
+    /// reboot for example. Those that are not heard go on from their records, whatever happens to this clock later.
+    async fn learn_time(&self) {
+        let store = &self.manager.store;
+        let is_unheard = |id: &NodeId| id != store.id() && store.clocks().ahead(id).is_none();
+        let has_to_wait = || !store.read().jobs().is_empty() && store.reachable().iter().any(is_unheard);
+        while has_to_wait() && self.since.elapsed() < CLOCKS && self.pause(TICK).await {}
+        let (state, now) = (store.read(), store.now());
+        for node in store.voters().into_iter().filter(is_unheard).filter_map(|id| state.node(&id)) {
+            store
+                .clocks()
+                .note(&node.id, now.checked_add(SignedDuration::from_millis(node.clock_skew)).unwrap_or(now));
+        }
+    }
+
     /// Waits. Returns false if the term ended meanwhile.
     async fn pause(&self, span: Duration) -> bool {
         tokio::select! {
@@ -78,10 +97,12 @@ async fn lead(manager: &Manager, stopped: &CancellationToken) {
     };
     tokio::join!(
         watcher,
-        plan::run(term.clone()),
+        async {
+            term.learn_time().await;
+            tokio::join!(plan::run(term.clone()), nodes::run(term.clone()))
+        },
         scale::run(term.clone()),
         webhooks::run(term.clone()),
-        nodes::run(term.clone()),
         members::run(term.clone())
     );
 }

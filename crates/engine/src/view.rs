@@ -65,6 +65,9 @@ pub struct StateView {
     pub error: String,
     /// Whether the kernel killed one of its processes in the last run because of missing memory.
     pub oom_killed: bool,
+    /// Whether nobody saw the end of its last run, because its monitor or the machine died.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_lost: bool,
     /// Start time of the last run.
     pub started_at: Option<Timestamp>,
     /// End time of the last run.

@@ -50,6 +50,9 @@ pub struct JobRecord {
     pub paused: bool,
     /// All times up to this one are dealt with.
     pub until: Timestamp,
+    /// How far the job had got before the clock went far back. It counts again if the clock returns.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reached: Option<Timestamp>,
     /// The first time after that one; `None` if there is none, or if the job rests.
     pub next: Option<Timestamp>,
     /// The version of the specification from which `next` comes; `None` if it must be worked out again.

@@ -162,6 +162,9 @@ pub struct EngineDescription {
     /// The devices that its containers can have, by their whole names: `nvidia.com/gpu=0`.
     #[serde(rename = "GantryDevices", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<String>,
+    /// Whether its release knows jobs and singletons.
+    #[serde(rename = "GantryJobs", skip_serializing_if = "crate::is_zero")]
+    pub knows_jobs: bool,
 }
 
 /// A plug-in of a node's engine.

@@ -23,6 +23,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// With so many edits, or so many bytes of tasks for runs, a plan leaves the rest of the jobs' work to the next one. Midnight must
+/// not be a single entry of the log.
+const ENOUGH: (usize, usize) = (1000, 2 << 20);
+
 /// The state as it will be after the plan.
 pub struct Draft<'p> {
     base: &'p State,
@@ -36,6 +40,7 @@ pub struct Draft<'p> {
     pub ids: &'p mut Ids,
     wake_at: Option<Timestamp>,
     edits: usize,
+    bytes: usize,
     blocked: HashMap<ServiceId, String>,
     /// The service whose tasks were created last, and the template that they share.
     template: Option<(ServiceId, u64, Shared<TaskSpec>)>,
@@ -52,6 +57,7 @@ impl<'p> Draft<'p> {
             ids,
             wake_at: None,
             edits: 0,
+            bytes: 0,
             blocked: HashMap::new(),
             template: None,
         }
@@ -60,6 +66,17 @@ impl<'p> Draft<'p> {
     /// Number of edits so far.
     pub fn edits(&self) -> usize {
         self.edits
+    }
+
+    /// Whether the plan is large enough.
+    pub fn is_full(&self) -> bool {
+        self.edits >= ENOUGH.0 || self.bytes >= ENOUGH.1
+    }
+
+    /// Creates a task of a run, and counts its size.
+    pub fn put_work(&mut self, task: Task) {
+        self.bytes += serde_json::to_vec(&task).map_or(0, |json| json.len());
+        self.put_task(task);
     }
 
     /// Records that the tasks of a service have to wait, and the reason.

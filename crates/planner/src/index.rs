@@ -194,6 +194,8 @@ pub struct Indexes {
     pub unplaced: Numbers,
     /// Handles of the tasks that are prepared, but not yet told to start.
     pub gated: Numbers,
+    /// Handles of the tasks of singletons that are to be removed, and may still run.
+    pub leaving_singletons: Numbers,
     /// Nodes that do not answer or are gone. After some time their tasks are given up. Some of these nodes
     /// may have no task.
     pub silent: Arc<BTreeSet<NodeId>>,
@@ -229,6 +231,9 @@ impl Indexes {
         self.task_on_node(index, handle, old, new);
         move_between(&mut self.unplaced, handle, old, new, is_unplaced);
         move_between(&mut self.gated, handle, old, new, is_gated);
+        move_between(&mut self.leaving_singletons, handle, old, new, |task| {
+            task.spec.singleton && task.desired_state == TaskState::Remove && holds_resources(task)
+        });
         self.task_addresses(handle, old, new);
     }
 

@@ -125,7 +125,7 @@ impl<'s> Job<'s> {
         match busy.first() {
             _ if self.spec.is_stopped() => Some("the service has 0 replicas".to_owned()),
             Some(run) if self.spec.overlap == Overlap::Skip => {
-                Some(format!("run {} is still {}", run.number, run.state))
+                Some(format!("run {} has not ended", run.number))
             }
             _ => (busy.len() >= MOST_OPEN).then(|| format!("{MOST_OPEN} runs are open")),
         }
@@ -165,6 +165,11 @@ impl<'s> Job<'s> {
     fn miss(&self, draft: &mut Draft<'_>, run: Run, why: &str) {
         let reason = format!("it did not start within {}: {why}", duration::format(self.spec.deadline));
         self.end(draft, run, RunState::Missed, reason);
+    }
+
+    /// Leaves out a run because another one does its work. Other jobs follow that one.
+    fn skip(&self, draft: &mut Draft<'_>, run: Run, why: String) {
+        self.end(draft, Run { origin: None, ..run }, RunState::Skipped, why);
     }
 
     /// Ends a run, and tells the jobs that follow.

@@ -10,7 +10,7 @@ use crate::object::Object;
 use crate::state::State;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
-use gantry_model::task::{TaskState, TaskStatus};
+use gantry_model::task::{Task, TaskState, TaskStatus};
 use jiff::Timestamp;
 
 /// The nodes that do not answer, or were removed.
@@ -36,4 +36,14 @@ pub fn fence(state: &State, node: &NodeId, now: Timestamp) -> Vec<Change> {
         changes.push(Change::replace(Object::Node(Box::new(Node::clone(node)))));
     }
     changes
+}
+
+/// Why a singleton's task must not get a node yet: one of the same name may still run, which no slot and no run knows any more. Its
+/// service was removed, has become a job, or has ceased to be one.
+pub(crate) fn predecessor(state: &State, task: &Task) -> Option<String> {
+    let mut leaving = state.listed(task.spec.singleton.then_some(&state.indexes.leaving_singletons));
+    let is_other_kind =
+        |old: &Task| old.service_id != task.service_id || old.work.is_some() || task.work.is_some();
+    let old = leaving.find(|old| old.service_name == task.service_name && is_other_kind(old))?;
+    Some(format!("its predecessor {} has not ended yet", old.container_name()))
 }

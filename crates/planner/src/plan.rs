@@ -15,9 +15,6 @@ use gantry_model::node::Node;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A plan with this many edits leaves the remaining jobs to the next one. Midnight must not be a single entry of the log.
-const ENOUGH: usize = 1000;
-
 /// What the leader has to do next.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Plan {
@@ -123,7 +120,7 @@ impl Planner {
         let memory = self.memory.get_or_insert_with(|| Memory::of(base));
         for id in due {
             let before = draft.edits();
-            if before >= ENOUGH && job::exists(&draft.state, &id) {
+            if draft.is_full() && job::exists(&draft.state, &id) {
                 memory.unfinished.insert(id);
                 continue;
             }

@@ -18,6 +18,7 @@ pub use filter::runs_platform;
 
 use crate::allocator::Joining;
 use crate::draft::Draft;
+use crate::lease::predecessor;
 use crate::table::Handle;
 use field::Field;
 use filter::{Failures, Filter, Requirements, Seen};
@@ -77,8 +78,11 @@ pub fn schedule(draft: &mut Draft<'_>) {
             continue;
         }
         let of_job: Vec<Handle> = group.work(draft).map(|_| group.all().collect()).unwrap_or_default();
-        if let Some(why) = of_job.first().and_then(|task| claims.hold_back(draft.state.tasks.at(*task)?)) {
-            of_job.iter().for_each(|task| wait(draft, *task, Waiting::for_node(&why), Vec::new()));
+        let first = group.all().next().and_then(|task| draft.state.tasks.at(task));
+        if let Some(why) =
+            first.and_then(|task| predecessor(&draft.state, task).or_else(|| claims.hold_back(task)))
+        {
+            group.all().for_each(|task| wait(draft, task, Waiting::for_node(&why), Vec::new()));
             continue;
         }
         place_bound(draft, &mut field, &service, group.bound);

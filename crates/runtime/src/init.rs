@@ -283,6 +283,11 @@ fn start_program(plan: &Plan, ready: &Ready, starter: &Channel) -> Result<Never>
     if !listens {
         identity::become_user(process, &plan.capabilities, plan.filter.as_ref(), starter)?;
     }
+    if plan.dies_with_parent {
+        // Only now, because a change of the user clears it (PR_SET_PDEATHSIG(2const)).
+        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
+            .act(|| "tie the program to its monitor".to_owned())?;
+    }
     // Their programs are files of the image, so they get only the rights of the image's own program, as with
     // runc.
     if let Some(hooks) = &plan.spec.hooks {

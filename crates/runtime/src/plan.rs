@@ -150,6 +150,8 @@ pub struct Plan {
     pub priority: Priority,
     /// Do not use pivot_root.
     pub no_pivot: bool,
+    /// The kernel kills the program when its parent dies.
+    pub dies_with_parent: bool,
     /// The host's /proc.
     pub proc: OwnedFd,
 }
@@ -171,6 +173,8 @@ pub struct Choices {
     pub keyring: Keyring,
     /// Do not use pivot_root.
     pub no_pivot: bool,
+    /// The kernel kills the program when its parent dies.
+    pub dies_with_parent: bool,
     /// Who makes the cgroup.
     pub manager: Manager,
 }
@@ -231,6 +235,7 @@ impl Plan {
             keyring: choices.keyring,
             priority,
             no_pivot: choices.no_pivot,
+            dies_with_parent: choices.dies_with_parent,
             proc: open_proc()?,
         })
     }

@@ -82,7 +82,7 @@ pub fn path(job: &str, rest: &str) -> String {
 
 /// A path below a run.
 fn run_path(run: &Run, rest: &str) -> String {
-    path(run.job_id.as_str(), &format!("/runs/{}{rest}", run.number))
+    path(&run.job, &format!("/runs/{}{rest}", run.number))
 }
 
 /// A run by its number, or `last`.

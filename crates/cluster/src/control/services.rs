@@ -5,7 +5,7 @@ use super::{commit, random};
 use crate::error::Result;
 use crate::manager::Manager;
 use gantry_model::id::ServiceId;
-use gantry_model::job::JobAction;
+use gantry_model::job::{JobAction, is_job};
 use gantry_model::service::{Service, ServiceSpec, Version};
 use gantry_planner::{Change, Object, ObjectRef, edit, find, job, validate};
 
@@ -49,7 +49,13 @@ pub async fn update(
             }
         };
         updated.trace.clone_from(&trace);
-        let warnings = validate::service_warnings(state, &updated.spec);
+        let mut warnings = validate::service_warnings(state, &updated.spec);
+        if is_job(&service.spec) && !is_job(&updated.spec) {
+            warnings.push(format!(
+                "{} is no job any more: its containers run all the time, as those of any service",
+                service.spec.name
+            ));
+        }
         let reply = Reply::Service { id: service.id.clone(), warnings };
         Ok((vec![Change::replace(Object::Service(Box::new(updated)))], reply))
     })

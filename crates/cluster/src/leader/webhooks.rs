@@ -50,6 +50,10 @@ async fn tell(term: &Term, run: &Run) {
     let address = || Some(JobSpec::of(&store.read().service(&run.job_id)?.spec).ok()??.webhook);
     let is_fresh =
         || run.ended_at.is_some_and(|end| store.now().duration_since(end).unsigned_abs() < LONGEST);
+    // Otherwise messages could pile up faster than a hook that hangs lets them go. A new leader gives each one a try.
+    if !is_fresh() && term.since.elapsed() > LONGEST {
+        return tracing::warn!(job = run.job, run = run.number, "a web hook is too far behind to be told");
+    }
     let mut pause = PAUSE;
     while let Some(address) = address().filter(|address| !address.is_empty()) {
         let told = tokio::time::timeout(PATIENCE, term.manager.executor.tell(&address, message.clone()));

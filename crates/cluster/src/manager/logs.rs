@@ -220,21 +220,26 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
             match ask_node(&manager, &request.options, &node, since, tasks).await {
                 Ok(messages) => {
                     asked.extend(ids.iter().map(|(id, _)| id.clone()));
-                    answers.spawn(pass_on(messages, ids, request.marks.clone(), sender.clone()));
+                    answers.spawn(pass_on(messages, node, ids, request.marks.clone(), sender.clone()));
                 }
                 // It is asked again when it is back.
                 Err(error) if request.options.follow => {
                     tracing::debug!(%node, %error, "no logs from a node yet")
                 }
                 Err(error) if request.run.is_some() => {
-                    let notes = ids.into_iter().map(|(task, _)| missing(&state, &node, task, &error));
-                    drop(sender.send(notes.collect()).await);
+                    drop(sender.send(missing(&state, &node, ids, &error.message)).await);
                 }
                 Err(error) => tracing::warn!(%node, %error, "no logs from a node"),
             }
         }
         if !request.options.follow {
-            while answers.join_next().await.is_some() {}
+            while let Some(answer) = answers.join_next().await {
+                if let Ok(Answer { node, tasks, is_whole: false, .. }) = answer
+                    && request.run.is_some()
+                {
+                    drop(sender.send(missing(&state, &node, tasks, "the node does not answer")).await);
+                }
+            }
             return;
         }
         tokio::select! {
@@ -265,21 +270,23 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
     }
 }
 
-/// Tells a reader that the log of a task can't be had, so that it is not taken for empty.
-fn missing(state: &State, node: &NodeId, task_id: TaskId, error: &Error) -> LogMessage {
+/// Tells a reader that the logs of tasks can't be had, so that they are not taken for empty.
+fn missing(state: &State, node: &NodeId, tasks: Vec<(TaskId, TaskState)>, why: &str) -> Vec<LogMessage> {
     let name = state.node(node).map_or(node.as_str(), |node| &node.description.hostname);
-    LogMessage {
+    let note = |(task_id, _)| LogMessage {
         node_id: node.clone(),
         service_id: ServiceId::default(),
         task_id,
         time: Timestamp::now(),
         source: LogSource::Stderr,
-        data: format!("gantry: read the log on {name}: {error}\n").into(),
-    }
+        data: format!("gantry: read the log on {name}: {why}\n").into(),
+    };
+    tasks.into_iter().map(note).collect()
 }
 
 /// What came of a node's answer.
 struct Answer {
+    node: NodeId,
     /// Each with the state that it had when the node was asked.
     tasks: Vec<(TaskId, TaskState)>,
     marks: Marks,
@@ -290,6 +297,7 @@ struct Answer {
 /// Passes a node's answer on to the reader, without what the reader already has.
 async fn pass_on(
     mut messages: mpsc::Receiver<Vec<LogMessage>>,
+    node: NodeId,
     tasks: Vec<(TaskId, TaskState)>,
     mut marks: Marks,
     sender: mpsc::Sender<Vec<LogMessage>>,
@@ -315,7 +323,7 @@ async fn pass_on(
             break;
         }
     }
-    Answer { tasks, marks, is_whole }
+    Answer { node, tasks, marks, is_whole }
 }
 
 /// Asks a node for the logs of its tasks. If the reader has some of them, `since` is the time of the last.

@@ -4,7 +4,8 @@
 
 use super::{Notes, Subject, service_name};
 use crate::tree::{Node, Value};
-use gantry_model::front::SCALE_PREFIX;
+use gantry_model::front::{SCALE_PREFIX, all_labels};
+use gantry_model::service::ServiceSpec;
 use gantry_model::{function, job};
 use std::collections::BTreeMap;
 
@@ -52,6 +53,21 @@ pub fn labels(subject: &Subject<'_>, notes: &mut Notes) -> BTreeMap<String, Stri
         None => {}
     }
     labels
+}
+
+/// Refuses wrong settings of a job, and keys that have no meaning without a host. A misspelt schedule would run the job at once.
+pub fn check(subject: &Subject<'_>, spec: &ServiceSpec, notes: &mut Notes) {
+    if let Err(why) = job::JobSpec::of(spec) {
+        notes.refuse(subject.path(KEY), why);
+    }
+    let Some(Value::Map(entries)) = subject.service.extensions.0.get(KEY).map(|node| &node.value) else {
+        return;
+    };
+    let has = |key: &str| all_labels(spec).any(|(label, _)| label.strip_prefix("gantry.http.") == Some(key));
+    for (key, _) in entries.iter().filter(|(key, _)| has(key.as_ref()) && !has("host")) {
+        let why = "without a host there are only schedule, singleton, job, autoscale and function; the other settings of a job stand below job";
+        notes.refuse(subject.path(&format!("{KEY}.{key}")), why);
+    }
 }
 
 fn job_label(key: &str) -> String {

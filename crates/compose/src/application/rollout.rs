@@ -6,7 +6,7 @@ use crate::model::{
     Deploy, DeployMode, FailureAction as OnFailure, MountKind, Order, PortMode, Resource, Restart,
     RestartCondition as Condition, RestartPolicy, Update,
 };
-use gantry_model::job::{JobSpec, is_singleton};
+use gantry_model::job::is_singleton;
 use gantry_model::node::NodePlatform;
 use gantry_model::service::{
     DiscreteResource, FailureAction, GenericResource, LogDriver, Placement, PlacementPreference,
@@ -29,9 +29,7 @@ pub fn apply(subject: &Subject<'_>, spec: &mut ServiceSpec, notes: &mut Notes) {
     spec.labels.extend(deploy.labels.clone());
     front::name_leaders(subject, &mut spec.labels);
     spec.mode = mode(subject, &deploy, notes);
-    if let Err(why) = JobSpec::of(spec) {
-        notes.refuse(subject.path("x-gantry"), why);
-    }
+    front::check(subject, spec, notes);
     if !spec.mode.is_job() {
         let is_alone = !may_overlap(subject) || is_singleton(spec) == Ok(true);
         let usual = if is_alone { UpdateOrder::StopFirst } else { UpdateOrder::StartFirst };

@@ -174,6 +174,8 @@ fn a_service_says_its_host_names_in_a_key_of_its_own() {
     assert_eq!(labels.get("gantry.scale.schedule").map(String::as_str), Some(schedule));
     assert!(made("x-gantry: a.example").unwrap_err().contains("it must be a map"));
     assert!(made("x-gantry: {host: {a: b}}").unwrap_err().contains("x-gantry.host"));
+    assert!(made("x-gantry: {shedule: daily}").unwrap_err().contains("x-gantry.shedule"));
+    assert!(made("x-gantry: {job: {retries: many}}").unwrap_err().contains("gantry.job.retries"));
 }
 
 #[test]

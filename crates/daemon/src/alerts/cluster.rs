@@ -138,7 +138,11 @@ fn jobs(state: &State, now: Timestamp) -> Vec<Alert> {
             TroubleKind::Failing => {
                 ("JobFails", Severity::Critical, "Its log may say more: `gantry job logs")
             }
-            TroubleKind::Stuck => ("JobStuck", Severity::Warning, "See how far it is: `gantry job history"),
+            TroubleKind::Stuck => (
+                "JobStuck",
+                Severity::Warning,
+                "Its runs and settings may say why: `gantry job inspect --pretty",
+            ),
             TroubleKind::Late => ("JobLate", Severity::Warning, "See what it waits for: `gantry job history"),
         };
         Alert::new(rule, severity, &name)

@@ -325,6 +325,7 @@ impl Controller {
             }
             return match exit.error {
                 Some(error) if !error.is_empty() => Err(TaskError(error)),
+                _ if self.was_interrupted() => Err(TaskError("its machine went down".to_owned())),
                 // The managers did not want that, so it is no success, whatever the exit code says.
                 _ if self.engine.containers.was_stopped(id) => Err(TaskError(STOPPED.to_owned())),
                 _ => Ok(TaskExit { code: i64::from(exit.code) }),
@@ -546,7 +547,9 @@ impl TaskController for Controller {
     }
 
     fn was_interrupted(&self) -> bool {
-        self.view().is_some_and(|view| view.has_lost_lease())
+        self.view().is_some_and(|view| {
+            view.has_lost_lease() || view.state.is_lost && self.context.task.work.is_some()
+        })
     }
 
     async fn chosen_port(&self, protocol: Transport, target: u16) -> Option<u16> {

@@ -47,6 +47,7 @@ impl Description {
                 labels,
                 plugins: plugins.collect(),
                 devices,
+                knows_jobs: true,
             },
             tls_info: TlsInfo::default(),
         }

@@ -6,7 +6,7 @@
 use super::find;
 use super::run_logs::{RunLogs, Writer};
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use gantry_cluster::executor::{Adopted, TaskController, TaskError, TaskExit, async_trait};
 use gantry_engine::{AttachOptions, ContainerView, Engine, ErrorKind, Flow, LogLine, LogOptions, StdStream};
 use gantry_linux::netns::NetNs;
@@ -17,6 +17,7 @@ use http::header::{CONTENT_TYPE, HOST};
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::TokioIo;
+use jiff::Timestamp;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::{Mutex, PoisonError};
@@ -26,8 +27,11 @@ use tokio::net::{TcpSocket, TcpStream};
 
 /// A line of standard output that ends with this and a number ends the call.
 const END: &str = "gantry:exit ";
-/// How long output may come after the answer: the streams of a program overtake each other.
-const LAST_WORDS: Duration = Duration::from_millis(30);
+/// The streams of a program overtake each other. So output still counts after the answer, until there is none for the first of
+/// these times, or it was written later than the second.
+const LAST_WORDS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+/// The log cuts long lines into pieces. So many bytes of one may belong to the mark at the end of the next.
+const CARRIED: usize = 40;
 /// How long a host that has just started may take until it listens, and how often that is tried.
 const LISTENING: Duration = Duration::from_secs(30);
 const AGAIN: Duration = Duration::from_millis(50);
@@ -96,7 +100,7 @@ impl Caller {
         if answer.is_ok() {
             self.reach(Stage::Idle);
         }
-        output.during(tokio::time::sleep(LAST_WORDS)).await;
+        output.finish().await;
         answer
     }
 
@@ -111,14 +115,23 @@ impl Caller {
             self.engine.processes.attach(host.id.as_str(), options).await.map_err(io::Error::other)?;
         let input = attached.input.as_mut().ok_or_else(|| io::Error::other("it has no standard input"))?;
         input.write_all(message.as_bytes()).await?;
-        while let Some(mut line) = output.lines.next().await.transpose().map_err(io::Error::other)? {
-            let end = end_of(&line.bytes).filter(|_| line.stream == StdStream::Stdout);
+        let mut carried = Bytes::new();
+        while let Some(mut line) = output.next().await {
+            let mut end = None;
+            if line.stream == StdStream::Stdout {
+                line.bytes = [std::mem::take(&mut carried), line.bytes].concat().into();
+                match line.bytes.ends_with(b"\n") {
+                    true => end = end_of(&line.bytes),
+                    false => carried = line.bytes.split_off(line.bytes.len().saturating_sub(CARRIED)),
+                }
+            }
             line.bytes.truncate(end.map_or(usize::MAX, |(before, _)| before));
             output.keep(line).await;
             if let Some((_, code)) = end {
                 return Ok(TaskExit { code });
             }
         }
+        output.keep(LogLine { stream: StdStream::Stdout, time: Timestamp::now(), bytes: carried }).await;
         Err(io::Error::other(format!("it has ended without a line such as \"{END}0\"")))
     }
 }
@@ -146,17 +159,48 @@ impl Output {
         if self.room == 0 {
             line.bytes = Bytes::from_static(b"gantry: the rest is only in the log of the service\n");
         }
-        if let Err(error) = self.writer.write(&line).await.and(self.writer.flush().await) {
+        let written = self.writer.write(&line).await;
+        self.note(written);
+    }
+
+    async fn flush(&mut self) {
+        let flushed = self.writer.flush().await;
+        self.note(flushed);
+    }
+
+    fn note(&mut self, result: io::Result<()>) {
+        if let Err(error) = result
+            && self.room > 0
+        {
             tracing::warn!(%error, "keep the log of a run");
             self.room = 0;
         }
+    }
+
+    /// The next line. Readers get the earlier ones while it is waited for.
+    async fn next(&mut self) -> Option<LogLine> {
+        if let Some(line) = self.lines.next().now_or_never() {
+            return line?.ok();
+        }
+        self.flush().await;
+        self.lines.next().await?.ok()
+    }
+
+    async fn finish(&mut self) {
+        let last = Timestamp::now() + LAST_WORDS.1;
+        while let Ok(Some(Ok(line))) = tokio::time::timeout(LAST_WORDS.0, self.lines.next()).await
+            && line.time < last
+        {
+            self.keep(line).await;
+        }
+        self.flush().await;
     }
 
     async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
-                Some(Ok(line)) = self.lines.next() => self.keep(line).await,
+                Some(line) = self.next() => self.keep(line).await,
                 done = &mut work => return done,
             }
         }
@@ -216,20 +260,23 @@ impl TaskController for Caller {
         if self.stage() == Stage::Inherited {
             return Err(TaskError("the daemon of its node has restarted during the call".to_owned()));
         }
-        let Some(host) = self.host().filter(|host| host.state.status != ContainerStatus::Exited) else {
-            self.reach(Stage::Interrupted);
-            return Err(TaskError("its container had ended before the call".to_owned()));
+        let error = match self.host().filter(|host| host.state.status != ContainerStatus::Exited) {
+            Some(host) => match self.call(&host).await {
+                Ok(answer) => return answer,
+                Err(error) => TaskError::of(&error).0,
+            },
+            None => format!("it had ended before (see: gantry service logs {})", self.task.service_name),
         };
-        self.call(&host).await.unwrap_or_else(|error| {
-            let was_stopped = |host: ContainerView| {
-                host.has_lost_lease() || self.engine.containers.was_stopped(host.id.as_str())
-            };
-            if self.host().is_none_or(was_stopped) {
-                self.reach(Stage::Interrupted);
-                return Err(TaskError("its container was stopped during the call".to_owned()));
-            }
-            Err(TaskError(format!("call its container: {}", TaskError::of(&error))))
-        })
+        let was_stopped = |host: ContainerView| {
+            host.has_lost_lease()
+                || host.state.is_lost
+                || self.engine.containers.was_stopped(host.id.as_str())
+        };
+        if self.host().is_none_or(was_stopped) {
+            self.reach(Stage::Interrupted);
+            return Err(TaskError("its container was stopped".to_owned()));
+        }
+        Err(TaskError(format!("call its container: {error}")))
     }
 
     async fn stop(&self) -> Result<(), TaskError> {

@@ -8,7 +8,7 @@ use axum::extract::Path;
 use axum::routing::{get, post};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
-use gantry_cluster::{Cluster, LogMessage, LogMessages};
+use gantry_cluster::{Cluster, LocalNodeState, LogMessage, LogMessages};
 use gantry_model::id::TaskId;
 use gantry_model::job::{Job, JobAction, Run, RunId, RunState};
 use gantry_model::service::Service;
@@ -46,6 +46,12 @@ fn refused(error: Invalid) -> ApiError {
 
 async fn list(daemon: Shared, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
+    if daemon.cluster.known_state().is_none()
+        && daemon.cluster.info().local_node_state == LocalNodeState::Inactive
+    {
+        // Its first job makes it a cluster of its own.
+        return stream::json(&Vec::<Job>::new());
+    }
     let (state, now) = (daemon.cluster.state().await?, daemon.cluster.now());
     // There may be a hundred thousand.
     let listed = tokio::task::spawn_blocking(move || {
@@ -144,11 +150,12 @@ async fn history(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
         return Err(ApiError::bad_request(error.to_string()));
     }
     let state = daemon.cluster.state().await?;
-    let mut runs = state.runs_of(&find::job(&state, &id).map_err(refused)?.0.id);
-    runs.retain(|run| {
+    let runs = state.runs_of(&find::job(&state, &id).map_err(refused)?.0.id);
+    let runs = runs.iter().rev().map(|run| job::shown(&state, run));
+    let runs = runs.filter(|run| {
         filters.exact("state", run.state.as_str()) && filters.exact("cause", run.cause.as_str())
     });
-    shown(&state, runs.iter().rev().take(call.query.number("limit")?.unwrap_or(usize::MAX)))
+    stream::json(&runs.take(call.query.number("limit")?.unwrap_or(usize::MAX)).collect::<Vec<Run>>())
 }
 
 /// Finds a run by its job, and its number or `last`.

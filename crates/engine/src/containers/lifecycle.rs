@@ -403,5 +403,7 @@ pub(crate) fn fill_end(record: &mut Record, status: &ExitStatus, finished: Times
     record.state.exit_code = status.exit_code;
     record.state.error = status.error.clone().unwrap_or_default();
     record.state.oom_killed = status.oom_killed;
+    // Only a monitor knows when the run began.
+    record.state.is_lost = status.started_at.is_empty();
     record.state.finished_at = Some(finished);
 }

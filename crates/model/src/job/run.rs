@@ -184,6 +184,9 @@ pub struct Shard {
     /// The run in which it has succeeded already, if this run repeats what has failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub done_in: Option<u64>,
+    /// Why its present attempt has failed, while its task is being stopped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<String>,
     /// The attempts, the oldest first. The store has those that have ended; clients also get the present one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<Attempt>,

@@ -246,7 +246,9 @@ fn span(text: &str, least: Duration) -> Result<Duration, String> {
     let days = text.strip_suffix('d').and_then(|days| DAY.checked_mul(days.parse().ok()?));
     let read = days.or_else(|| duration::parse(text).ok()).filter(|span| (least..=YEARS).contains(span));
     let least = duration::format(least);
-    read.ok_or_else(|| format!("{text:?} is no duration from {least} to ten years, such as 90s, 1h30m or 7d"))
+    read.ok_or_else(|| {
+        format!("{text:?} is no duration with a unit, such as 90s, 1h30m or 7d, from {least} to ten years")
+    })
 }
 
 fn is_name(text: &str) -> bool {

@@ -49,15 +49,43 @@ pub fn act(
                     ..record
                 });
             }
+            if paused {
+                skip_owed(&mut draft, &job, record.next)
+            }
             Vec::new()
         }
     };
     Ok((draft.finish().changes, runs))
 }
 
+/// Leaves out what was due before a pause, and has not started.
+fn skip_owed(draft: &mut Draft<'_>, job: &Job<'_>, next: Option<Timestamp>) {
+    for run in job
+        .open(&draft.state)
+        .iter()
+        .filter(|run| run.state == RunState::Waiting && run.cause != Cause::Request)
+    {
+        job.skip(draft, Run::clone(run), "the job was paused".to_owned());
+    }
+    if let Some(due) = next.filter(|next| *next <= draft.now.timestamp()) {
+        let run = job.new_run(draft, Cause::Schedule, due);
+        job.skip(
+            draft,
+            run,
+            "the job was paused before this time and the later ones had their turn".to_owned(),
+        );
+    }
+}
+
 fn request(draft: &mut Draft<'_>, job: &Job<'_>, shape: impl FnOnce(Run) -> Run) -> Result<RunId, Invalid> {
     if let Some(why) = job.obstacle(&draft.state) {
-        return Err(Invalid::Precondition(format!("job {} can't run now: {why}", job.service.spec.name)));
+        let name = &job.service.spec.name;
+        let hint = if job.spec.is_stopped() {
+            format!("service scale {name}=1")
+        } else {
+            format!("job stop {name}")
+        };
+        return Err(Invalid::Precondition(format!("job {name} can't run now: {why} (see: gantry {hint})")));
     }
     let run = shape(job.new_run(draft, Cause::Request, draft.now.timestamp()));
     let id = run.id.clone();
@@ -85,14 +113,27 @@ fn repeat(draft: &mut Draft<'_>, service: &Arc<Service>, number: Option<u64>) ->
         let leaders = graph::leaders(&state, &run.job, &job.spec);
         !undone.iter().any(|(_, other)| leaders.contains_key(&other.job))
     };
-    undone.iter().filter(is_topmost).map(|(job, old)| request(draft, job, |new| again(old, new))).collect()
+    undone
+        .iter()
+        .filter(is_topmost)
+        .map(|(job, old)| request(draft, job, |new| again(job, old, new)))
+        .collect()
 }
 
 /// A new run for the same time, in which finished shards stay finished.
-fn again(old: &Run, new: Run) -> Run {
+fn again(job: &Job<'_>, old: &Run, new: Run) -> Run {
     let shard = |shard: &Shard| Shard {
         done_in: shard.done_in.or(shard.has_succeeded().then_some(old.number)),
         attempts: Vec::new(),
+        // A wrong one may have been the cause.
+        parameter: job
+            .spec
+            .shards
+            .iter()
+            .find(|now| now.name == shard.name)
+            .unwrap_or(shard)
+            .parameter
+            .clone(),
         ..shard.clone()
     };
     let shards = old.shards.iter().map(shard).collect();

@@ -3,7 +3,7 @@
 use super::{Job, MOST_OPEN};
 use crate::draft::Draft;
 use crate::schedule::{self, Timetable};
-use gantry_model::job::{Cause, JobRecord, JobSpec, Missed, PREFIX, Run, RunState};
+use gantry_model::job::{Cause, JobRecord, JobSpec, Missed, PREFIX, RunState};
 use jiff::{SignedDuration, Timestamp};
 
 /// A clock that goes back by more was wrong before, and the job does not wait for it. cron(8) has the same limit.
@@ -18,7 +18,7 @@ pub fn timetable(spec: &JobSpec, origin: Timestamp) -> Result<Timetable, String>
 /// Makes the runs whose time has come, and notes the next time.
 pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
     let (now, service) = (draft.now.timestamp(), job.service);
-    let JobRecord { paused, mut until, mut next, planned, .. } = job.record(&draft.state);
+    let JobRecord { paused, mut until, mut reached, mut next, planned, .. } = job.record(&draft.state);
     let is_due = |next: Option<Timestamp>| next.is_some_and(|next| next <= now);
     let was_wrong = until.duration_since(now) > CORRECTION;
     if is_due(next) || was_wrong || planned != Some(service.spec_since) {
@@ -26,8 +26,11 @@ pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
         // This manager may lack a zone that another one had. Then the job is late, and is named so.
         let Ok(times) = timetable(&job.spec, origin) else { return };
         let changed = service.updated_at.unwrap_or(draft.now).timestamp().min(now);
+        if let Some(earlier) = reached.take_if(|reached| *reached <= now) {
+            until = until.max(earlier);
+        }
         if was_wrong {
-            until = now;
+            (reached, until) = (Some(until), now);
         } else if planned != Some(service.spec_since) {
             // New times count from the change on, but a run that was due before it is not lost.
             let owed = next.map_or(changed, |next| next - SignedDuration::from_nanos(1));
@@ -40,6 +43,7 @@ pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
         }
         draft.put_job(JobRecord {
             until,
+            reached,
             next,
             planned: Some(service.spec_since),
             ..job.record(&draft.state)
@@ -69,27 +73,23 @@ fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until:
         if end == last || job.spec.missed != Missed::Last {
             job.end(draft, run, RunState::Missed, why);
         } else {
-            skip(draft, job, run, format!("{why}; the next run makes up for that"));
+            job.skip(draft, run, format!("{why}; the next run makes up for that"));
         }
         until = end;
     }
-    // Runs that are made up for together are not in each other's way.
-    let obstacle = job.obstacle(&draft.state);
+    // Only a run that had started by a time is in its way. So runs that are made up for wait for each other.
+    let busy_since = job.busy(&draft.state).iter().filter_map(|run| run.started_at).min();
+    let obstacle = job.obstacle(&draft.state).zip(busy_since);
     let coming = std::iter::successors(times.next(until), |due| times.next(*due));
     for due in coming.take_while(|due| *due <= now).take(room) {
         let run = job.new_run(draft, Cause::Schedule, due);
         match &obstacle {
-            Some(why) => skip(draft, job, run, why.clone()),
-            None => job.admit(draft, run),
+            Some((why, since)) if *since <= due => job.skip(draft, run, why.clone()),
+            _ => job.admit(draft, run),
         }
         until = due;
     }
     until
-}
-
-/// Leaves out a run because another one does its work. Other jobs follow that one.
-fn skip(draft: &mut Draft<'_>, job: &Job<'_>, run: Run, why: String) {
-    job.end(draft, Run { origin: None, ..run }, RunState::Skipped, why);
 }
 
 /// The last time after one moment that is not after another. The span is halved, because it may hold millions of times.

@@ -109,9 +109,11 @@ pub(super) fn release(draft: &mut Draft<'_>, job: &Job<'_>, run: Run) {
     let unmet = job.spec.after.iter().find_map(|leader| need(leader).filter(|need| !need.meets(leader.on)));
     let unmet = unmet.map(|need| format!("run {} of job {} has ended as {}", need.run, need.job, need.state));
     let paused = || job.record(&draft.state).paused.then(|| "the job is paused".to_owned());
-    match unmet.or_else(paused).or_else(|| job.obstacle(&draft.state)) {
-        Some(why) => job.end(draft, run, RunState::Skipped, why),
-        None => job.admit(draft, Run { ready_at: draft.now.timestamp(), ..run }),
+    match (unmet.or_else(paused), job.obstacle(&draft.state)) {
+        (Some(why), _) => job.end(draft, run, RunState::Skipped, why),
+        (None, Some(why)) if job.spec.is_stopped() => job.end(draft, run, RunState::Skipped, why),
+        (None, Some(why)) => job.skip(draft, run, why),
+        (None, None) => job.admit(draft, Run { ready_at: draft.now.timestamp(), ..run }),
     }
 }
 

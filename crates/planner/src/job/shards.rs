@@ -21,10 +21,13 @@ use std::time::Duration;
 
 /// Pauses between retries stop growing here.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60 * 60);
+/// A shard of a run that has begun waits at least so long for a node, an image or a warm container, however short the deadline.
+const PATIENCE: Duration = Duration::from_secs(60 * 60);
 /// A shard that is interrupted so often has failed. Each attempt is a record in the store.
 const MOST_INTERRUPTIONS: usize = 100;
 /// So many characters of a task's error are kept.
 const LONGEST_REASON: usize = 500;
+const NO_HOST: &str = "none of its containers is ready and free";
 
 /// The present tasks of a run, by their shards.
 pub(super) fn tasks(state: &State, run: &Run) -> BTreeMap<usize, Arc<Task>> {
@@ -46,9 +49,10 @@ pub(super) fn advance(draft: &mut Draft<'_>, job: &Job<'_>, mut run: Run) {
     if job.spec.is_stopped() && run.state == RunState::Running {
         (run.state, run.reason) = (RunState::Stopping, "the service has 0 replicas".to_owned());
     }
-    let mut going = Going { draft, job, constraints, run };
+    let has_begun = has_begun(&draft.state, &run);
+    let mut going = Going { draft, job, constraints, run, has_begun };
     for (shard, task) in tasks(&going.draft.state, &going.run) {
-        if let Some(ended) = going.watch(&task)
+        if let Some(ended) = going.watch(shard, &task)
             && let Some(shard) = going.run.shards.get_mut(shard)
         {
             shard.attempts.push(ended);
@@ -66,54 +70,72 @@ struct Going<'g, 'p> {
     job: &'g Job<'g>,
     constraints: Constraints,
     run: Run,
+    has_begun: bool,
 }
 
 impl Going<'_, '_> {
-    /// Stops a task that must not go on. Returns its attempt if that is over.
-    fn watch(&mut self, task: &Task) -> Option<Attempt> {
+    /// Stops the task of a shard if it must not go on. Returns its attempt if that is over.
+    fn watch(&mut self, number: usize, task: &Task) -> Option<Attempt> {
         let spec = &self.job.spec;
         let fitness = fitness(self.draft, task, &self.constraints);
-        let is_stopping = self.run.state == RunState::Stopping;
-        let is_late = !spec.timeout.is_zero()
-            && task.running_at.is_some()
-            && self.draft.passed(task.running_at, spec.timeout);
         if task.status.state.is_terminal() {
             self.draft.delete(ObjectRef::Task(task.id.clone()));
-            let attempt = attempt(&self.draft.state, task);
-            let (state, reason) = match task.status.state {
-                TaskState::Shutdown if wanted(task) => return Some(attempt),
-                TaskState::Shutdown if is_stopping => (attempt.state, self.run.reason.clone()),
-                TaskState::Shutdown if is_late => {
-                    (AttemptState::Failed, format!("it took longer than {}", duration::format(spec.timeout)))
-                }
-                TaskState::Shutdown if fitness == Fitness::Fit => {
-                    (attempt.state, "a more urgent job needed its room".to_owned())
-                }
-                TaskState::Shutdown => (attempt.state, "it had to leave its node".to_owned()),
-                _ => return Some(attempt),
-            };
-            return Some(Attempt { state, reason, ..attempt });
+            return Some(self.ended(number, task, fitness));
         }
-        // A singleton is waited for until its lease has run out.
-        if fitness == Fitness::Lost && !task.spec.singleton {
+        if wanted(task) {
+            self.run.shards.get_mut(number)?.verdict = self.verdict(task);
+        }
+        let has_failed = self.run.shards.get(number)?.verdict.is_some();
+        // Nobody will report these ends. A singleton is waited for until its lease has run out.
+        if fitness == Fitness::Lost && !task.spec.singleton || has_failed && !is_placed(task) {
             self.draft.desire(task, TaskState::Remove);
-            let reason = "its node does not answer".to_owned();
-            let ended_at = Some(self.draft.now.timestamp());
-            return Some(Attempt {
-                state: AttemptState::Interrupted,
-                reason,
-                ended_at,
-                ..attempt(&self.draft.state, task)
-            });
+            return Some(self.ended(number, task, fitness));
         }
         // What can't go on elsewhere may finish on a drained node.
         let moves = fitness == Fitness::Unwanted && spec.failover && !spec.each_node && task.call().is_none();
         let is_in_vain = !is_placed(task)
             && (task.spec_version != self.job.service.spec_version || self.is_out(&task.node_id));
-        if is_stopping || is_late || moves || is_in_vain {
+        if self.run.state == RunState::Stopping || has_failed || moves || is_in_vain {
             self.draft.desire(task, TaskState::Shutdown);
         }
         None
+    }
+
+    /// Why a task has failed although it has not ended.
+    fn verdict(&mut self, task: &Task) -> Option<String> {
+        let timeout = self.job.spec.timeout;
+        if task.running_at.is_some() {
+            let is_late = !timeout.is_zero() && self.draft.passed(task.running_at, timeout);
+            return is_late.then(|| format!("it took longer than {}", duration::format(timeout)));
+        }
+        let why = if is_placed(task) { "its node has not got it ready" } else { &task.status.err };
+        self.given_up(task.created_at, why)
+    }
+
+    /// Why a shard has failed that waits since a time, if that is too long. A run that has not begun is missed instead.
+    fn given_up(&mut self, since: Option<Time>, why: &str) -> Option<String> {
+        let limit = self.job.spec.deadline.max(PATIENCE);
+        (self.has_begun && self.draft.passed(since, limit))
+            .then(|| format!("it did not start within {}: {why}", duration::format(limit)))
+    }
+
+    /// The attempt of a task that has ended, or is given up. If the managers have ended it, they know the reason.
+    fn ended(&mut self, number: usize, task: &Task, fitness: Fitness) -> Attempt {
+        let mut attempt = attempt(&self.draft.state, task);
+        attempt.ended_at.get_or_insert(self.draft.now.timestamp());
+        let verdict = self.run.shards.get_mut(number).and_then(|shard| shard.verdict.take());
+        let reason = match (task.status.state, verdict) {
+            (TaskState::Complete | TaskState::Failed | TaskState::Rejected, _) => return attempt,
+            (_, Some(reason)) => return Attempt { state: AttemptState::Failed, reason, ..attempt },
+            (state, None) if !state.is_terminal() => "its node does not answer",
+            _ if !attempt.reason.is_empty() => return attempt,
+            _ if self.run.state == RunState::Stopping => &self.run.reason,
+            _ if fitness == Fitness::Fit && task.spec.resources.reservations.is_some() => {
+                "a more urgent job needed its room"
+            }
+            _ => "it had to leave its node",
+        };
+        Attempt { state: AttemptState::Interrupted, reason: reason.to_owned(), ..attempt }
     }
 
     /// Whether a shard is bound to a node on which nothing can start.
@@ -131,9 +153,9 @@ impl Going<'_, '_> {
         }
         let spec = &self.job.spec;
         let present = tasks(&self.draft.state, &self.run);
-        let mut room =
-            if spec.parallel == 0 { usize::MAX } else { spec.parallel.saturating_sub(present.len()) };
-        let mut hosts = self.free_hosts();
+        let all = if spec.parallel == 0 { usize::MAX } else { spec.parallel.saturating_sub(present.len()) };
+        let (mut room, mut hosts) = (all, self.free_hosts());
+        let last_end = self.run.attempts().filter_map(|attempt| attempt.ended_at).max().map(Time::from);
         for number in (0..self.run.shards.len()).filter(|number| !present.contains_key(number)) {
             let shard = &self.run.shards[number];
             let (node, since) = (shard.node_id.clone(), shard.attempts.last().and_then(|last| last.ended_at));
@@ -142,19 +164,23 @@ impl Going<'_, '_> {
             {
                 continue;
             }
-            if self.is_out(&node) {
-                let (reason, ended_at) =
-                    ("its node is not available".to_owned(), Some(self.draft.now.timestamp()));
+            let host = hosts.iter().position(|host| node.is_empty() || host.node_id == node);
+            let failure = match host {
+                _ if self.is_out(&node) => Some("its node is not available".to_owned()),
+                None if spec.resident.is_some() && present.is_empty() && room == all => {
+                    self.given_up(last_end, NO_HOST)
+                }
+                _ => None,
+            };
+            if let Some(reason) = failure {
+                let ended_at = Some(self.draft.now.timestamp());
                 self.run.shards[number].attempts.push(Attempt {
                     state: AttemptState::Failed,
                     reason,
                     ended_at,
                     ..Attempt::default()
                 });
-                continue;
-            }
-            let host = hosts.iter().position(|host| node.is_empty() || host.node_id == node);
-            if room > 0 && host.is_some() == spec.resident.is_some() {
+            } else if room > 0 && !self.draft.is_full() && host.is_some() == spec.resident.is_some() {
                 room -= 1;
                 let host = host.map(|place| hosts.remove(place));
                 self.put_task(number, host.as_deref());
@@ -220,14 +246,13 @@ impl Going<'_, '_> {
             task.status.state = TaskState::Assigned;
         }
         self.run.tasks += 1;
-        self.draft.put_task(task);
+        self.draft.put_work(task);
     }
 
     /// Writes the run, as ended if it is.
     fn conclude(self) {
         let Self { draft, job, run, .. } = self;
         let present = tasks(&draft.state, &run);
-        let has_begun = run.attempts().next().is_some() || present.values().any(|task| is_placed(task));
         let is_over = present.is_empty() && run.shards.iter().all(|shard| pause(&job.spec, shard).is_none());
         if run.state == RunState::Stopping && present.is_empty() {
             let reason = run.reason.clone();
@@ -237,7 +262,7 @@ impl Going<'_, '_> {
                 Some(reason) => job.end(draft, run, RunState::Failed, reason),
                 None => job.end(draft, run, RunState::Succeeded, String::new()),
             }
-        } else if !has_begun && job.is_overdue(draft, &run) {
+        } else if !has_begun(&draft.state, &run) && job.is_overdue(draft, &run) {
             let why = hindrance(&draft.state, &run).unwrap_or_default();
             present.values().for_each(|task| draft.desire(task, TaskState::Remove));
             job.miss(draft, run, &why);
@@ -247,6 +272,11 @@ impl Going<'_, '_> {
     }
 }
 
+/// Whether a shard of a run has or had a node.
+pub(super) fn has_begun(state: &State, run: &Run) -> bool {
+    run.attempts().next().is_some() || tasks(state, run).values().any(|task| is_placed(task))
+}
+
 /// What a run waits for whose turn has come, if nothing of it has a node.
 pub(super) fn hindrance(state: &State, run: &Run) -> Option<String> {
     let present = tasks(state, run);
@@ -254,10 +284,20 @@ pub(super) fn hindrance(state: &State, run: &Run) -> Option<String> {
         _ if present.values().any(|task| is_placed(task)) => None,
         Some(task) => Some(task.status.err.clone()),
         None if run.shards.is_empty() => Some("no node is suitable".to_owned()),
-        None => {
-            run.attempts().next().is_none().then(|| "none of its containers is ready and free".to_owned())
-        }
+        None if retry(state, run).is_some() => None,
+        None => Some(format!("{NO_HOST} (see: gantry service ps {})", run.job)),
     }
+}
+
+/// Says when a run goes on that only waits for a retry.
+pub(super) fn retry(state: &State, run: &Run) -> Option<String> {
+    let job = Job::of(state.service(&run.job_id).filter(|_| tasks(state, run).is_empty())?)?;
+    let pauses = run.shards.iter().filter_map(|shard| {
+        let (last, pause) =
+            (shard.attempts.last()?, pause(&job.spec, shard).filter(|pause| !pause.is_zero())?);
+        Some((Time::from(last.ended_at?).after(pause).timestamp(), &last.reason))
+    });
+    pauses.min().map(|(time, reason)| format!("{reason}; it is tried again at {time:.0}"))
 }
 
 /// The pause between a shard's last attempt and its next; `None` if there is no next.
@@ -303,7 +343,9 @@ pub(super) fn attempt(state: &State, task: &Task) -> Attempt {
     let started_at = task.running_at.or(task.ended_at.filter(|_| exit_code.is_some()));
     Attempt {
         task_id: task.id.clone(),
-        node: state.node(&node_id).map(|node| node.description.hostname.clone()).unwrap_or_default(),
+        node: state
+            .node(&node_id)
+            .map_or_else(|| node_id.to_string(), |node| node.description.hostname.clone()),
         node_id,
         state: outcome,
         started_at: started_at.map(Time::timestamp),

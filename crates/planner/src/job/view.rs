@@ -32,10 +32,20 @@ pub fn shown(state: &State, run: &Run) -> Run {
             shard.attempts.push(shards::attempt(state, &task));
         }
     }
-    if let Some(why) = hindrance(state, run) {
+    let retry = || shards::retry(state, run).filter(|_| run.state == RunState::Running);
+    if let Some(why) = hindrance(state, run).or_else(retry) {
         shown.reason = why;
     }
-    shown
+    Run { state: seen_state(state, run), ..shown }
+}
+
+/// For people, a run waits until something of it has a node.
+fn seen_state(state: &State, run: &Run) -> RunState {
+    if run.state == RunState::Running && !shards::has_begun(state, run) {
+        RunState::Waiting
+    } else {
+        run.state
+    }
 }
 
 fn hindrance(state: &State, run: &Run) -> Option<String> {
@@ -81,7 +91,7 @@ pub fn related(state: &State, service: &Arc<Service>, run: &Arc<Run>) -> Vec<Arc
 pub fn summary(state: &State, service: &Service, now: Timestamp) -> Option<model::Job> {
     let job = Job::of(service)?;
     let (record, runs) = (job.record(state), state.runs_of(&service.id));
-    let furthest = runs.iter().map(|run| run.state).filter(|state| !state.has_ended()).max();
+    let furthest = runs.iter().map(|run| seen_state(state, run)).filter(|state| !state.has_ended()).max();
     let last = runs.iter().rfind(|run| run.state.has_ended() && run.state != RunState::Skipped);
     Some(model::Job {
         id: service.id.clone(),
@@ -152,9 +162,8 @@ fn stuck(state: &State, runs: &[Arc<Run>], now: Timestamp) -> Option<String> {
     let took = |run: &Arc<Run>| Some(run.ended_at.unwrap_or(now).duration_since(run.started_at?));
     let usual = runs.iter().filter(|run| run.state == RunState::Succeeded).filter_map(took).max();
     let limit = usual.map_or(ENDLESS, |usual| usual * STUCK + LATE);
-    let run = runs
-        .iter()
-        .find(|run| !run.state.has_ended() && took(run) > Some(limit) && hindrance(state, run).is_none())?;
+    let works = |run: &Run| hindrance(state, run).is_none() && shards::retry(state, run).is_none();
+    let run = runs.iter().find(|run| !run.state.has_ended() && took(run) > Some(limit) && works(run))?;
     let usual =
         usual.map(|usual| format!(", and earlier ones took {} at most", words(usual))).unwrap_or_default();
     Some(format!("run {} has taken {} so far{usual}", run.number, words(took(run)?)))

@@ -16,6 +16,9 @@ const PILE: u32 = 30;
 /// Checks the labels of jobs and singletons, and writes into the template what the nodes must know of them.
 pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), Invalid> {
     wanted.task_template.singleton = job::is_singleton(wanted).or_else(spec)?;
+    if wanted.task_template.singleton || job::is_job(wanted) {
+        check_nodes(state)?;
+    }
     let mut configs = wanted.update_config.iter().chain(&wanted.rollback_config);
     if wanted.task_template.singleton && configs.any(|config| config.order() == UpdateOrder::StartFirst) {
         return spec(format!(
@@ -44,6 +47,18 @@ pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), Inval
     Ok(())
 }
 
+/// An older manager could not read the runs in its log, and an older worker would run a singleton without a lease.
+fn check_nodes(state: &State) -> Result<(), Invalid> {
+    let mut described = state.nodes().iter().map(|node| &node.description);
+    match described.find(|node| !node.engine.engine_version.is_empty() && !node.engine.knows_jobs) {
+        Some(old) => Err(Invalid::Precondition(format!(
+            "node {} knows neither jobs nor singletons: upgrade or remove it first",
+            old.hostname
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Refuses what the containers of such a job can't do.
 fn check_kind(wanted: &ServiceSpec, job: &JobSpec) -> Result<(), Invalid> {
     let is_meshed = wanted.ports().iter().any(|port| port.publish_mode == PublishMode::Ingress);
@@ -56,6 +71,11 @@ fn check_kind(wanted: &ServiceSpec, job: &JobSpec) -> Result<(), Invalid> {
         None if is_meshed || front::is_fronted(wanted) => spec(format!(
             "a job without label {PREFIX}resident has no container between its runs, so it can have neither a host name nor a port in the routing mesh"
         )),
+        Some(_) if wanted.task_template.log_driver.as_ref().is_some_and(|driver| driver.name == "none") => {
+            spec(format!(
+                "label {PREFIX}resident: the output of a call is read from the log, so the log driver can't be none"
+            ))
+        }
         Some(_) if wanted.mode.is_job() => {
             spec(format!("label {PREFIX}resident: its containers stay, so the mode can't be {}", wanted.mode))
         }
@@ -78,7 +98,7 @@ pub fn job_times(wanted: &ServiceSpec, existing: Option<&Service>, now: Timestam
     }
     match times.usual_gap(now).filter(|gap| job.timeout >= gap.saturating_mul(PILE)) {
         Some(gap) => spec(format!(
-            "label {PREFIX}timeout: a run may take {}, but the schedule has one every {}; if most of them may be left out, set the overlap to skip or replace",
+            "label {PREFIX}timeout: a run may take {}, but the schedule has one every {}; if most of them may be left out, say so with label {PREFIX}overlap=skip",
             duration::format(job.timeout),
             duration::format(gap)
         )),

@@ -392,3 +392,88 @@ fn impossible_jobs_are_refused_by_the_name_of_the_label() {
         assert!(why.starts_with(&format!("label gantry.job.{label}: ")) && why.contains(words), "{why}");
     }
 }
+
+#[test]
+fn a_machine_that_boots_with_an_old_time_repeats_nothing_when_its_clock_is_set() {
+    let mut world = world(1);
+    let id = world.job("hourly", "short", "schedule=@hourly|missed=all");
+    for seconds in [3600, -86400, 86400] {
+        world.leap(seconds);
+        world.rest();
+    }
+    assert_eq!(world.states(&id), "succeeded");
+}
+
+#[test]
+fn a_long_backlog_is_worked_off_and_a_pause_says_what_it_drops() {
+    let mut world = world(1);
+    let id = world.job("often", "short", "schedule=* * * * *|missed=all");
+    world.leap(150 * 60);
+    world.steps(20);
+    assert!(!world.states(&id).contains("skipped"));
+    world.ask(&id, JobAction::Pause);
+    assert!(world.last(&id).reason.contains("the later ones") && world.state.open_runs().count() == 1);
+}
+
+#[test]
+fn a_run_of_large_tasks_is_started_in_several_batches() {
+    let mut world = world(1);
+    let mut large = spec("large", "short", "shards=100|schedule=@hourly");
+    large.labels.insert("ballast".into(), "x".repeat(100_000));
+    world.create(large);
+    world.now += SignedDuration::from_hours(1);
+    assert!(world.settle() >= 5 && world.state.tasks().len() == 100);
+}
+
+#[test]
+fn a_run_that_has_begun_does_not_wait_for_a_node_for_ever() {
+    for settings in ["deadline=2h", "deadline=2h|resident=stdin"] {
+        let mut world = world(1);
+        let id = world.job("pinned", "endless", settings);
+        world.ask(&id, JobAction::Run);
+        world.steps(10);
+        world.lose(1);
+        world.steps(10);
+        world.leap(7200);
+        assert!(
+            world.states(&id) == "failed" && world.last(&id).reason.contains("within 2h"),
+            "{:?}",
+            world.last(&id)
+        );
+    }
+}
+
+#[test]
+fn a_slow_branch_does_not_starve_the_job_that_joins_it() {
+    let mut world = world(1);
+    world.job("import", "short", "schedule=@every 10s");
+    world.job("slow", "short", "after=import|shards=3|parallel=1");
+    let report = world.job("report", "short", "after=import,slow");
+    world.steps(90);
+    assert!(world.states(&report).starts_with("succeeded succeeded succeeded"), "{}", world.states(&report));
+}
+
+#[test]
+fn a_singleton_that_becomes_a_job_waits_for_its_old_container() {
+    let mut world = world(1);
+    let id = world.job("only", "endless", "singleton=true");
+    world.steps(8);
+    world.lose(1);
+    world.update(&id, |old| *old = spec("only", "short", "singleton=true|schedule="));
+    world.add_node(2);
+    world.ask(&id, JobAction::Run);
+    world.steps(30);
+    assert!(world.last(&id).reason.contains("predecessor"));
+    world.apply(&lease::fence(&world.state, &node(1), world.now));
+    world.rest();
+    assert_eq!(world.states(&id), "succeeded");
+}
+
+#[test]
+fn a_cluster_with_an_older_node_takes_no_job() {
+    let mut world = world(2);
+    world.change_node(2, |node| node.description.engine.engine_version = "0.1.0".into());
+    let why = validate::service_spec(&world.state, spec("new", "short", "schedule="), None)
+        .expect_err("it is refused");
+    assert!(why.to_string().starts_with("node host2 knows neither"));
+}

@@ -124,6 +124,7 @@ impl Options {
             inherited: Inherited::take(self.preserve_fds)?,
             keyring: self.keyring,
             no_pivot: self.no_pivot,
+            dies_with_parent: false,
             manager: global.manager,
         })
     }

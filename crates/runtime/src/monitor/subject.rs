@@ -133,6 +133,8 @@ fn own_container(
         inherited: Inherited::default(),
         keyring: Keyring::New,
         no_pivot: false,
+        // Without the monitor, nobody would watch the lease.
+        dies_with_parent: config.lease.is_some(),
         manager: Manager::Files,
     };
     let request = launch::Request { store, id: &config.id, bundle, spec, owner: Owner::Monitor, choices };

@@ -79,9 +79,10 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     Ok(())
 }
 
-/// The width of the longest name.
+/// The width of the longest name. Jobs among the services are pointed out.
 async fn width(name: &str, arguments: &Arguments, context: &Context) -> Result<usize> {
     let chosen = project::chosen(name, &arguments.services, context).await?;
+    project::mention_jobs(&chosen, "logs");
     Ok(chosen.iter().map(|service| project::key(service).len() + 2).max().unwrap_or_default())
 }
 

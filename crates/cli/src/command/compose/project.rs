@@ -254,6 +254,13 @@ pub async fn chosen(name: &str, wanted: &[String], context: &Context) -> Result<
     Ok(services)
 }
 
+/// Points to the command of `gantry job` that shows what an application's jobs have done. They have no container to look at.
+pub fn mention_jobs(services: &[Value], command: &str) {
+    for job in services.iter().filter(|service| crate::command::service::converge::is_transient(service)) {
+        eprintln!("{} is a job: see `gantry job {command} {}`", key(job), job.text("Spec.Name"));
+    }
+}
+
 /// The last lines that a task has written.
 pub async fn last_words(task: &str, context: &Context) -> Result<String> {
     let query = Query::new().set("stdout", 1).set("stderr", 1).set("tail", 20);

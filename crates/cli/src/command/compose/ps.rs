@@ -56,6 +56,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         let is_known = |key: &str| project.services.contains_key(key) || project.disabled.contains_key(key);
         chosen.retain(|service| is_known(project::key(service)));
     }
+    project::mention_jobs(&chosen, "history");
     let mut states: BTreeSet<&str> = arguments.status.iter().map(String::as_str).collect();
     for filter in &arguments.filter {
         let bad = || Error::invalid(format!("--filter {filter:?}: expected status=STATE"));

@@ -168,7 +168,7 @@ impl Seen {
         let Seen { wanted, running, ended, .. } = self;
         let why = if self.why.is_empty() { String::new() } else { format!(" ({})", self.why) };
         match () {
-            () if self.is_scheduled => "waits for its runs (gantry job ls)".to_owned(),
+            () if self.is_scheduled => "up to date (a job: see gantry job ls)".to_owned(),
             () if self.is_updating => format!("updating{why}"),
             () if *wanted == 0 && self.leaving > 0 => "stopping".to_owned(),
             () if *wanted == 0 => "stopped".to_owned(),

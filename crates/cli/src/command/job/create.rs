@@ -6,7 +6,7 @@ use crate::command::service::create;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
-use gantry_model::job::is_transient;
+use gantry_model::job::{JobSpec, is_transient};
 use gantry_model::service::ServiceMode;
 
 /// Arguments.
@@ -35,5 +35,11 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             "the flags --restart-* have no effect on a job: use --retries and --backoff",
         ));
     }
-    create::create(spec, &arguments.service, context).await.map_err(with_flags)
+    let job = JobSpec::of(&spec).map_err(Error::invalid)?;
+    create::create(spec, &arguments.service, context).await.map_err(with_flags)?;
+    // Flags after the image are arguments of the program, and easily end up there.
+    if job.is_some_and(|job| job.schedule.is_empty() && job.after.is_empty()) {
+        eprintln!("The job has neither --schedule nor --after, so only `gantry job run` starts it.");
+    }
+    Ok(())
 }

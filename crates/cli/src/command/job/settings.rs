@@ -127,8 +127,10 @@ pub fn for_jobs(flag: Arg) -> Arg {
     let of_services = ["update_", "rollback_", "restart_", "publish", "endpoint_", "max_concurrent", "mode"];
     match flag.get_id().as_str() {
         name if of_services.iter().any(|begin| name.starts_with(begin)) => flag.hide(true),
-        "name" => flag.help("Name of the job"),
-        "replicas" => flag.help("Number of warm containers of a resident job"),
+        "name" => flag.help("Name of the job").hide_default_value(true).help_heading(None),
+        "replicas" => {
+            flag.help("Number of warm containers of a resident job, and of shards unless --shards is given")
+        }
         "service" => flag.help("Job").value_name("JOB").help_heading("Arguments"),
         "image_and_command" => flag.help_heading("Arguments"),
         _ => flag,
