@@ -123,7 +123,7 @@ fn listens(address: SocketAddr) -> Result<(), String> {
 fn nginx(folder: &Path) -> Result<Child, String> {
     let config = folder.join("nginx.conf");
     let text = format!(
-        "daemon off; worker_processes 1; pid {0}/nginx.pid; error_log /dev/null;
+        "daemon off; master_process off; pid {0}/nginx.pid; error_log /dev/null;
          events {{ worker_connections 4096; }}
          http {{ access_log off; keepalive_requests 100000000;
            client_body_temp_path {0}/a; proxy_temp_path {0}/b; fastcgi_temp_path {0}/c; uwsgi_temp_path {0}/d; scgi_temp_path {0}/e;

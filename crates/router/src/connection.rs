@@ -101,7 +101,8 @@ pub async fn serve_http<S>(worker: Rc<Worker>, stream: S, client: Client, is_htt
 where
     S: Read + Write + Unpin + Send + 'static,
 {
-    let leaving = worker.shared.leaving.clone();
+    // Each poll locks the token, so the threads must not share one.
+    let leaving = worker.shared.leaving.child_token();
     let service = service_fn(move |request: http::Request<Incoming>| {
         let worker = Rc::clone(&worker);
         async move { Ok::<_, Infallible>(proxy::answer(worker, client, request).await) }

@@ -22,9 +22,10 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// The other node needs a moment more than its container.
 const RELAY_PATIENCE: Duration = Duration::from_millis(1500);
 /// How often the kernel asks a node that says nothing.
-const LOOK: Duration = Duration::from_secs(1);
-/// After this time without an answer of its kernel, the other side is dead.
-const DEAD_MS: u32 = 4000;
+const LOOK: Duration = Duration::from_secs(5);
+/// After this time without an answer of its kernel, the other side is dead. A program that reads nothing of a request for so long
+/// counts as dead, too (tcp(7), TCP_USER_TIMEOUT). Dead nodes are known much sooner, from the managers.
+const DEAD_MS: u32 = 60_000;
 const GREETING: &[u8; 7] = b"gantry\x01";
 const LENGTH: usize = GREETING.len() + 18;
 /// Buffer for each direction.
@@ -37,7 +38,7 @@ async fn open(to: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Lets a connection break soon after the end of the other node, or of the container's network. Otherwise a request that was
+/// Lets a connection break after the end of the other node, or of the container's network. Otherwise a request that was
 /// sent would wait for an answer that never comes.
 fn notice_death(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;

@@ -123,6 +123,9 @@ fn talk(stream: TcpStream, name: &str) -> std::io::Result<()> {
             std::io::copy(&mut reader, &mut writer)?;
             return Ok(());
         }
+        if head.starts_with("POST /busy") {
+            std::thread::sleep(Duration::from_secs(6));
+        }
         let mut body = vec![0; length];
         reader.read_exact(&mut body)?;
         if head.starts_with("GET /crash") {
@@ -384,6 +387,18 @@ fn other_protocols_go_through() {
     let mut echo = [0; 5];
     reader.read_exact(&mut echo).expect("an echo");
     assert_eq!(&echo, b"hello");
+}
+
+#[test]
+fn an_upload_waits_for_a_container_that_is_busy() {
+    let (router, server) = (Router::start(), Server::start("127.0.0.11:0", "I was busy"));
+    router.follow(vec![here("web", server.address.port(), &[ONE])]);
+    let body = "x".repeat(1 << 20);
+    let head = format!(
+        "POST /busy HTTP/1.1\r\nHost: web.example\r\nConnection: close\r\nContent-Length: {}",
+        body.len()
+    );
+    assert_eq!(router.ask(&format!("{head}\r\n\r\n{body}")).lines().next(), Some("HTTP/1.1 200 OK"));
 }
 
 #[test]
