@@ -69,18 +69,24 @@ fn the_files_of_0_1_are_read() {
 fn files_of_a_newer_program_are_refused_by_name() {
     let (_folder, layout) = left_by_0_1();
     let vault = Vault::open(&layout.certificates(), None).expect("a data key");
-    let newer = br#"{"format":2,"all else":"is another"}"#;
+    let newer = br#"{"format":3,"all else":"is another"}"#;
     fs::write(layout.settings(), newer).expect("written");
     fs::write(layout.agent().join("agent.json"), newer).expect("written");
     let packed = zstd::encode_all(newer.as_slice(), 0).expect("packed");
     fs::write(layout.raft().join("snapshot.json.zst"), packed).expect("written");
     fs::write(layout.certificates().join("data-key.json"), newer).expect("written");
-    for refusal in [
+    for (refusal, known) in [
         layout.load().expect_err("refused").to_string(),
         disk::load(&layout.agent(), &vault).expect_err("refused").to_string(),
         Disk::new(&layout.raft(), vault).read().expect_err("refused").to_string(),
         Vault::open(&layout.certificates(), None).expect_err("refused").to_string(),
-    ] {
-        assert!(refusal.ends_with("format 2 is newer than this program, which reads up to 1"), "{refusal}");
+    ]
+    .into_iter()
+    .zip([1, 1, 2, 1])
+    {
+        assert!(
+            refusal.ends_with(&format!("format 3 is newer than this program, which reads up to {known}")),
+            "{refusal}"
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Applied, Types};
 use crate::error::{Error, Result};
-use crate::format::Head;
+use crate::format;
 use crate::identity::files;
 use crate::identity::vault::Vault;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, StoredMembershipOf};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use serde::{Deserialize, Serialize};
-use std::io;
+use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use tokio::sync::watch;
@@ -29,6 +29,8 @@ pub type Snapshot =
 const SNAPSHOT: &str = "a snapshot of Raft";
 /// The newest version of the file's format. 2 has jobs and their runs.
 const FORMAT: u32 = 2;
+/// Where the last field of the file begins.
+const STATE: &[u8] = br#","state":"#;
 /// Compression level of zstd. Snapshots are written often and read rarely.
 const COMPRESSION: i32 = 3;
 
@@ -182,16 +184,25 @@ fn encode(file: &SnapshotFile) -> io::Result<Bytes> {
 }
 
 fn decode(bytes: &[u8]) -> io::Result<SnapshotFile> {
-    let reader = || zstd::Decoder::new(bytes).map(io::BufReader::new);
-    let file: serde_json::Result<SnapshotFile> = serde_json::from_reader(reader()?);
-    // Snapshots can be large, so the format is checked separately only if the file cannot be read. Then it
-    // may have a newer format.
-    let head = match &file {
-        Ok(file) => Head { format: file.format },
-        Err(_) => serde_json::from_reader(reader()?)?,
-    };
-    head.check(FORMAT).map_err(io::Error::other)?;
-    Ok(file?)
+    // This refuses a newer format.
+    decode_meta(bytes)?;
+    // From memory, JSON is read several times as fast as from a stream. The text is much smaller than its objects.
+    Ok(serde_json::from_slice(&zstd::decode_all(bytes)?)?)
+}
+
+/// Reads only what stands before the state, which may be very large.
+fn decode_meta(bytes: &[u8]) -> io::Result<SnapshotMeta> {
+    #[derive(Deserialize)]
+    struct Beginning {
+        meta: SnapshotMeta,
+    }
+    let mut reader = io::BufReader::new(zstd::Decoder::new(bytes)?);
+    let mut text = Vec::new();
+    while !text.ends_with(STATE) && reader.read_until(b':', &mut text)? > 0 {}
+    if text.ends_with(STATE) {
+        text.extend(b"null}");
+    }
+    format::read(&text, FORMAT).map(|Beginning { meta }| meta).map_err(io::Error::other)
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
@@ -272,8 +283,7 @@ impl RaftStateMachine<Types> for Machine {
         let disk = self.shared.disk.clone();
         blocking(move || {
             let Some(bytes) = disk.load()? else { return Ok(None) };
-            let file = decode(&bytes)?;
-            Ok(Some(Snapshot { meta: file.meta, snapshot: bytes.into() }))
+            Ok(Some(Snapshot { meta: decode_meta(&bytes)?, snapshot: bytes.into() }))
         })
         .await
     }
