@@ -15,7 +15,7 @@ use gantry_model::node::{Availability, Node, NodeRole, NodeSpec, NodeState, Node
 use gantry_model::words::UnknownWord;
 use gantry_planner::{Change, ClusterRecord, Object};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, UNIX_EPOCH};
 use tonic::{Request, Response, Status};
 
 /// Lifetime of a certificate if the cluster's specification names none: 90 days.
@@ -48,8 +48,10 @@ impl IdentityService {
         let expiry = u64::try_from(record.cluster.spec.ca_config.node_cert_expiry).unwrap_or(0);
         let by_spec = if expiry == 0 { DEFAULT_LIFE } else { Duration::from_nanos(expiry) };
         let life = self.manager.timing.certificate_validity.unwrap_or(by_spec);
+        let now =
+            UNIX_EPOCH + Duration::from_millis(self.manager.store.now().as_millisecond().unsigned_abs());
         let certificate_pem =
-            authority.sign(csr, node, role, &record.cluster.id, SystemTime::now(), life).map_err(|e| {
+            authority.sign(csr, node, role, &record.cluster.id, now, life).map_err(|e| {
                 status(Error::invalid(format!(
                     "sign the certificate of node {node}: {}",
                     crate::error::chain(&e)
