@@ -1,7 +1,9 @@
 //! Clients that send requests continuously while something else happens, until they are stopped.
 
+use crate::cluster::SOON;
+use crate::wait;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -13,31 +15,42 @@ pub type Complaint = fn(Duration, &Result<String, String>) -> Option<String>;
 /// The running clients.
 pub struct Traffic {
     stop: Arc<AtomicBool>,
-    clients: Vec<JoinHandle<(usize, Vec<String>)>>,
+    asked: Arc<AtomicUsize>,
+    clients: Vec<JoinHandle<Vec<String>>>,
 }
 
 impl Traffic {
     /// Starts one client for each of these requests.
     pub fn start(asks: Vec<Ask>, complaint: Complaint) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
+        let asked = Arc::new(AtomicUsize::new(0));
         let start = Instant::now();
         let client = |ask: Ask| {
-            let stop = Arc::clone(&stop);
+            let (stop, asked) = (Arc::clone(&stop), Arc::clone(&asked));
             std::thread::spawn(move || {
-                let (mut asked, mut complaints) = (0, Vec::new());
+                let mut complaints = Vec::new();
                 while !stop.load(Ordering::Relaxed) {
                     let begun = Instant::now();
                     let answer = ask();
                     if let Some(text) = complaint(begun.elapsed(), &answer) {
                         complaints.push(format!("after {:.1} s: {text}", (begun - start).as_secs_f64()));
                     }
-                    asked += 1;
+                    asked.fetch_add(1, Ordering::Relaxed);
                     std::thread::sleep(Duration::from_millis(10));
                 }
-                (asked, complaints)
+                complaints
             })
         };
-        Self { clients: asks.into_iter().map(client).collect(), stop }
+        Self { clients: asks.into_iter().map(client).collect(), stop, asked }
+    }
+
+    /// Like [`Self::stop`], but first waits until the clients have sent `least` requests in all.
+    pub fn stop_after(self, least: usize) -> (usize, Vec<String>) {
+        wait::until("the clients have sent enough requests", SOON, || {
+            let asked = self.asked.load(Ordering::Relaxed);
+            wait::that(asked >= least, format!("{asked} of {least}"))
+        });
+        self.stop()
     }
 
     /// Stops the clients. Returns the number of requests, and the complaints.
@@ -45,10 +58,8 @@ impl Traffic {
         self.stop.store(true, Ordering::Relaxed);
         let clients = std::mem::take(&mut self.clients).into_iter();
         let ended = clients.map(|client| client.join().unwrap_or_else(|_| panic!("a client panicked")));
-        ended.fold((0, Vec::new()), |(asked, mut complaints), (more, worse)| {
-            complaints.extend(worse);
-            (asked + more, complaints)
-        })
+        let complaints = ended.flatten().collect();
+        (self.asked.load(Ordering::Relaxed), complaints)
     }
 }
 

@@ -46,10 +46,10 @@ fn dies(nodes: &Nodes) {
     apples.await_tasks(4);
     pears.await_tasks(4);
     let moved = death.elapsed().as_secs_f64();
-    let (count, complaints) = after.stop();
+    let (count, complaints) = after.stop_after(200);
     println!(
-        "  until all tasks ran again after {moved:.1} s, {} of {count} requests failed",
+        "  from then on {} of {count} requests failed; all tasks ran again after {moved:.1} s",
         complaints.len()
     );
-    assert!(complaints.is_empty() && count > 100, "{count} requests, {complaints:?}");
+    assert!(complaints.is_empty(), "{count} requests, {complaints:?}");
 }
