@@ -123,6 +123,14 @@ impl Error {
         move |source| Error::Io { act, source }
     }
 
+    /// The same for output that is being printed. If its reader is gone, the program ends in silence, as by SIGPIPE.
+    pub fn printing(act: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
+        move |error| match error.kind() {
+            io::ErrorKind::BrokenPipe => Self::Exit(141),
+            _ => Self::io(act)(error),
+        }
+    }
+
     /// What the user typed is wrong.
     pub fn invalid(text: impl Into<String>) -> Error {
         Error::Invalid(text.into())

@@ -69,12 +69,8 @@ pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<Ended> {
         task.abort();
     }
     drop(raw);
-    match ended {
-        Ok(ended) => Ok(ended),
-        // The reader of our output is gone. The command ends like any filter, and the container continues.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(Error::Exit(141)),
-        Err(source) => Err(Error::Io { act: "stream the container's output".into(), source }),
-    }
+    // If the reader of our output is gone, the command ends like any filter, and the container continues.
+    ended.map_err(Error::printing("stream the container's output"))
 }
 
 async fn send_input(mut to: impl AsyncWrite + Unpin, keys: Vec<u8>) -> io::Result<Ended> {

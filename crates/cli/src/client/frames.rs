@@ -3,18 +3,26 @@
 
 use crate::error::{Error, Result};
 use bytes::{Buf, BytesMut};
+use futures_util::TryStreamExt;
 use http_body_util::BodyExt;
+use hyper::Response;
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::io;
 use std::marker::PhantomData;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio_util::io::StreamReader;
 
 /// Longest accepted frame. dockerd writes at most 32 KiB, and a hostile peer could ask for 4 GiB of memory.
 const MAX_FRAME: usize = 16 << 20;
 /// Longest single JSON document of a stream.
 const MAX_DOCUMENT: usize = 64 << 20;
+
+/// The bytes of an answer, as they come.
+pub fn reader(answer: Response<Incoming>) -> impl AsyncBufRead + Unpin {
+    StreamReader::new(answer.into_body().into_data_stream().map_err(io::Error::other))
+}
 
 /// Copies framed output until it ends, each stream to its writer.
 pub async fn copy_framed(

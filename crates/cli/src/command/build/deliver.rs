@@ -3,29 +3,27 @@
 use super::layers::{Target, merge};
 use super::output::{Form, Output};
 use super::unpack::Unpacker;
-use crate::client::{Call, Query, image_path};
+use crate::client::{Call, Query, frames, image_path};
 use crate::command::image::save::write_out;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::At;
 use crate::pipe::pipe;
-use futures_util::TryStreamExt;
 use gantry_linux::root::Root;
 use gantry_model::reference::Reference;
-use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use tar::{Builder, Entry, EntryType, Header};
 use tokio::io::AsyncRead;
-use tokio_util::io::{StreamReader, SyncIoBridge};
+use tokio_util::io::SyncIoBridge;
 
 /// Writes an image to one output. `names` are those that it has in an archive.
 pub async fn deliver(id: &str, names: &[String], output: &Output, context: &Context) -> Result<()> {
     let call = Call::get("/images/get").query(Query::new().set("names", id));
     let answer = context.client.send(call).await?;
-    let archive = StreamReader::new(answer.into_body().into_data_stream().map_err(io::Error::other));
+    let archive = frames::reader(answer);
     match (output.form, &output.path) {
         (Form::Image, path) => {
             let (names, archive) = (names.to_vec(), SyncIoBridge::new(archive));

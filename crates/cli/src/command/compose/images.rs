@@ -1,24 +1,22 @@
 //! The images of a project: built, pulled or already there.
 
 use super::build_words::words;
-use crate::client::{Call, frames::Documents, image_path};
+use crate::client::frames::{self, Documents};
+use crate::client::{Call, image_path};
 use crate::command::{build, image::pull, parse};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::At;
 use crate::progress::{self, Show};
-use futures_util::TryStreamExt;
 use gantry_compose::application::Image;
 use gantry_compose::model::PullPolicy;
 use gantry_compose::{Project, Service};
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
-use http_body_util::BodyExt;
 use jiff::Timestamp;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tokio_util::io::StreamReader;
 
 /// When images are built and pulled, if the command line says so.
 #[derive(Debug, Clone, Default)]
@@ -233,8 +231,7 @@ async fn fetch(name: &str, platform: &str, quiet: bool, context: &Context) -> Re
             eprintln!("getting the image {name} from another manager");
         }
         let archive = there.client.send(Call::get(format!("/images/{}/get", image_path(name)))).await?;
-        let archive =
-            StreamReader::new(archive.into_body().into_data_stream().map_err(std::io::Error::other));
+        let archive = frames::reader(archive);
         let call = Call::post("/images/load").stream(archive, "application/x-tar");
         let documents = Documents::new(context.client.send(call).await?.into_body());
         progress::follow(documents, Show::Nothing, |_| {}).await?;

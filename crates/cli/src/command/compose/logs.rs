@@ -11,14 +11,11 @@ use crate::error::{Error, Result};
 use crate::json::At;
 use crate::units;
 use clap::Args;
-use futures_util::TryStreamExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use http_body_util::BodyExt;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
-use tokio_util::io::StreamReader;
 
 /// How often new containers are looked for.
 const INTERVAL: Duration = Duration::from_millis(300);
@@ -160,7 +157,7 @@ async fn print(writer: &Writer, width: usize, arguments: &Arguments, nodes: &Nod
         Err(error) if error.is_not_found() => return Ok(()),
         answer => answer?,
     };
-    let reader = StreamReader::new(answer.into_body().into_data_stream().map_err(io::Error::other));
+    let reader = frames::reader(answer);
     let lines = |to: Box<dyn io::Write + Send>| {
         let (name, is_bare) = (writer.name.clone(), arguments.no_log_prefix);
         Lines::new(to, move |line| if is_bare { line.to_owned() } else { format!("{name:<width$} | {line}") })
@@ -170,8 +167,5 @@ async fn print(writer: &Writer, width: usize, arguments: &Arguments, nodes: &Nod
     } else {
         frames::copy_framed(reader, lines(Box::new(io::stdout())), lines(Box::new(io::stderr()))).await
     };
-    match copied {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(Error::Exit(141)),
-        copied => copied.map_err(Error::io(format!("read the output of {}", writer.name))),
-    }
+    copied.map_err(Error::printing(format!("read the output of {}", writer.name)))
 }

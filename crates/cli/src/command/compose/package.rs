@@ -7,7 +7,7 @@
 use super::here::Here;
 use super::images::Wishes;
 use super::{Files, images, one, project, up};
-use crate::client::{Call, Query};
+use crate::client::{Call, Query, frames};
 use crate::command::image::{load, save};
 use crate::command::parse;
 use crate::context::Context;
@@ -15,10 +15,8 @@ use crate::error::{Error, Result};
 use crate::table;
 use crate::terminal::interrupted;
 use clap::Args;
-use futures_util::TryStreamExt;
 use gantry_compose::model::MountKind;
 use gantry_compose::{Host, Project, Unreadable, Variables};
-use http_body_util::BodyExt;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io::{Cursor, Read, Write};
@@ -26,7 +24,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
-use tokio_util::io::StreamReader;
 
 /// The folder of the application's files in the archive.
 const FOLDER: &str = "application";
@@ -100,7 +97,7 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
     let names: BTreeSet<String> = project.services.keys().map(|key| images::name(&project, key)).collect();
     let query = names.iter().fold(Query::new(), |query, name| query.set("names", name));
     let answer = context.client.send(Call::get("/images/get").query(query)).await?;
-    let images = StreamReader::new(answer.into_body().into_data_stream().map_err(std::io::Error::other));
+    let images = frames::reader(answer);
     tokio::select! {
         written = save::write_out(AsyncReadExt::chain(Cursor::new(packed), images), Some(&output)) => written?,
         error = interrupted() => return Err(error),

@@ -1,11 +1,10 @@
 //! The project that a command is about, with the files that it needs.
 
 use super::{Files, remote};
-use crate::client::{Call, Query};
+use crate::client::{Call, Query, frames};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::At;
-use futures_util::TryStreamExt;
 use gantry_compose::application::{Facts, HostFile, LABEL_STACK, filter_files};
 use gantry_compose::model::{FileMount, MountKind, Secret, Service, Unprinted};
 use gantry_compose::{Cause, Project, load};
@@ -15,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
-use tokio_util::io::StreamReader;
 
 /// Reads the files of a project. Variables without a value are told.
 pub async fn read(files: Files, services: Vec<String>, context: &Context) -> Result<Project> {
@@ -265,11 +263,10 @@ pub fn mention_jobs(services: &[Value], command: &str) {
 pub async fn last_words(task: &str, context: &Context) -> Result<String> {
     let query = Query::new().set("stdout", 1).set("stderr", 1).set("tail", 20);
     let call = Call::get(format!("/tasks/{}/logs", crate::client::segment(task))).query(query);
-    let body = context.client.send(call).await?.into_body().into_data_stream();
-    let reader = StreamReader::new(body.map_err(std::io::Error::other));
+    let reader = frames::reader(context.client.send(call).await?);
     let mut said = std::io::Cursor::new(Vec::new());
     let mut also = std::io::Cursor::new(Vec::new());
-    let copied = crate::client::frames::copy_framed(reader, &mut said, &mut also).await;
+    let copied = frames::copy_framed(reader, &mut said, &mut also).await;
     copied.map_err(Error::io("read the output of a container"))?;
     let bytes = [said.into_inner(), also.into_inner()].concat();
     Ok(String::from_utf8_lossy(&bytes).into_owned())

@@ -1,20 +1,18 @@
 //! `gantry cp`: copies files between the host and a container, as tar archives over the API.
 
-use crate::client::{Call, Query};
+use crate::client::{Call, Query, frames};
 use crate::command::container::path;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::At;
 use base64::Engine as _;
 use clap::Args;
-use futures_util::TryStreamExt;
 use http::Method;
-use http_body_util::BodyExt;
 use serde_json::Value;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 use tokio::io::AsyncWriteExt;
-use tokio_util::io::{StreamReader, SyncIoBridge};
+use tokio_util::io::SyncIoBridge;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -97,7 +95,7 @@ async fn copy_out(
     }
     let call = Call::get(path(container, "/archive")).query(Query::new().set("path", &from));
     let response = context.client.send(call).await?;
-    let mut reader = StreamReader::new(response.into_body().into_data_stream().map_err(io::Error::other));
+    let mut reader = frames::reader(response);
     if to == "-" {
         let mut stdout = tokio::io::stdout();
         tokio::io::copy(&mut reader, &mut stdout).await.map_err(Error::io("write the archive to STDOUT"))?;

@@ -6,11 +6,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::units;
 use clap::Args;
-use futures_util::TryStreamExt;
 use gantry_api::container::ContainerInspect;
-use http_body_util::BodyExt;
-use std::io;
-use tokio_util::io::StreamReader;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -58,16 +54,12 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 /// Prints a stream of output.
 pub async fn print(client: &Client, call: Call, tty: bool) -> Result<()> {
     let response = client.send(call).await?;
-    let stream = response.into_body().into_data_stream().map_err(io::Error::other);
-    let reader = StreamReader::new(stream);
+    let reader = frames::reader(response);
     let (stdout, stderr) = (tokio::io::stdout(), tokio::io::stderr());
     let result = if tty {
         frames::copy_raw(reader, stdout).await
     } else {
         frames::copy_framed(reader, stdout, stderr).await
     };
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(Error::Exit(141)),
-        result => result.map_err(Error::io("read the log")),
-    }
+    result.map_err(Error::printing("read the log"))
 }

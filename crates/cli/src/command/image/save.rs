@@ -1,15 +1,12 @@
 //! `gantry save`
 
-use crate::client::{Call, Query};
+use crate::client::{Call, Query, frames};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
-use futures_util::TryStreamExt;
-use http_body_util::BodyExt;
 use std::io;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncRead, AsyncWriteExt};
-use tokio_util::io::StreamReader;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -41,8 +38,7 @@ pub async fn to_file_or_stdout(context: &Context, call: Call, output: Option<&Pa
         return Err(Error::invalid("cowardly refusing to save to a terminal. Use the -o flag or redirect"));
     }
     let response = context.client.send(call).await?;
-    write_out(StreamReader::new(response.into_body().into_data_stream().map_err(io::Error::other)), output)
-        .await
+    write_out(frames::reader(response), output).await
 }
 
 /// Writes an archive to a file or to stdout. The file appears whole or not at all.

@@ -6,11 +6,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::units;
 use clap::Args;
-use futures_util::TryStreamExt;
 use gantry_model::job::Run;
-use http_body_util::BodyExt;
-use std::io;
-use tokio_util::io::StreamReader;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -59,10 +55,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 /// Copies the output of a run to that of this program.
 pub async fn print(run: &Run, query: Query, context: &Context) -> Result<()> {
     let call = Call::get(run_path(run, "/logs")).query(query.set("stdout", 1).set("stderr", 1));
-    let body = context.client.send(call).await?.into_body();
-    let reader = StreamReader::new(body.into_data_stream().map_err(io::Error::other));
-    match frames::copy_framed(reader, tokio::io::stdout(), tokio::io::stderr()).await {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(Error::Exit(141)),
-        result => result.map_err(Error::io("read the log")),
-    }
+    let reader = frames::reader(context.client.send(call).await?);
+    frames::copy_framed(reader, tokio::io::stdout(), tokio::io::stderr())
+        .await
+        .map_err(Error::printing("read the log"))
 }

@@ -8,8 +8,6 @@ use crate::error::{Error, Result};
 use crate::json::At;
 use crate::units;
 use clap::Args;
-use futures_util::TryStreamExt;
-use http_body_util::BodyExt;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::io;
@@ -17,7 +15,6 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{self, Poll};
 use tokio::io::AsyncWrite;
-use tokio_util::io::StreamReader;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -82,7 +79,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         .set("tail", &arguments.tail)
         .flag("details", arguments.details || !raw);
     let response = context.client.send(Call::get(path).query(query)).await?;
-    let reader = StreamReader::new(response.into_body().into_data_stream().map_err(io::Error::other));
+    let reader = frames::reader(response);
     let result = if tty {
         frames::copy_raw(reader, tokio::io::stdout()).await
     } else if raw {
@@ -95,10 +92,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         };
         frames::copy_framed(reader, lines(Box::new(io::stdout())), lines(Box::new(io::stderr()))).await
     };
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(Error::Exit(141)),
-        result => result.map_err(Error::io("read the log")),
-    }
+    result.map_err(Error::printing("read the log"))
 }
 
 /// The prefixes for the lines of each task.
