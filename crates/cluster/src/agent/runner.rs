@@ -316,21 +316,20 @@ mod tests {
         }
     }
 
+    /// Lets a task run, on a node without a lease.
+    fn run(task: Task, controller: Arc<Stoppable>, settled: watch::Receiver<u64>) -> (Runner, Arc<Reports>) {
+        let reports = Arc::new(Reports::new(Default::default()));
+        let (everywhere, lease) = (Everywhere(settled), Lease::default());
+        (Runner::start(task, controller, Arc::clone(&reports), everywhere, lease, Goal::Run), reports)
+    }
+
     /// How long a task runs on after the request to stop, if all nodes know of it after `known`.
     async fn stopped_after(networks: Vec<NetworkAttachment>, known: Duration) -> Duration {
         let (sender, settled) = watch::channel(6);
         let task =
             Task { id: TaskId::from_random([1; 17]), networks_attachments: networks, ..Task::default() };
         let (id, controller) = (task.id.clone(), Arc::new(Stoppable::default()));
-        let reports = Arc::new(Reports::new(Default::default()));
-        let runner = Runner::start(
-            task,
-            controller.clone(),
-            Arc::clone(&reports),
-            Everywhere(settled),
-            Lease::default(),
-            Goal::Run,
-        );
+        let (runner, reports) = run(task, controller.clone(), settled);
         let state = |wanted| reports.get(&id).is_some_and(|status| status.state == wanted);
         while !state(TaskState::Running) {
             tokio::task::yield_now().await;
@@ -354,16 +353,8 @@ mod tests {
         let task = Task { id: TaskId::from_random([2; 17]), ..Task::default() };
         let id = task.id.clone();
         let controller = Arc::new(Stoppable { exit: Some(TaskExit { code: 1 }), ..Stoppable::default() });
-        let reports = Arc::new(Reports::new(Default::default()));
         let settled = watch::channel(0).1;
-        let runner = Runner::start(
-            task,
-            controller.clone(),
-            Arc::clone(&reports),
-            Everywhere(settled),
-            Lease::default(),
-            Goal::Run,
-        );
+        let (runner, reports) = run(task, controller.clone(), settled);
         while reports.get(&id).is_none_or(|status| status.state != TaskState::Failed) {
             tokio::task::yield_now().await;
         }

@@ -94,8 +94,7 @@ impl Disk {
 
     /// Writes the snapshot, for recovery.
     pub fn write(&self, meta: SnapshotMeta, state: State) -> Result<()> {
-        let bytes = encode(&SnapshotFile { format: format_of(&state), meta, state });
-        bytes
+        encode(meta, state)
             .and_then(|bytes| self.save(&bytes))
             .map_err(|e| Error::trouble(format!("write the snapshot {}", self.file.display()), &e))
     }
@@ -176,10 +175,10 @@ fn format_of(state: &State) -> u32 {
     if state.jobs().is_empty() && state.runs().is_empty() { 1 } else { FORMAT }
 }
 
-fn encode(file: &SnapshotFile) -> io::Result<Bytes> {
+fn encode(meta: SnapshotMeta, state: State) -> io::Result<Bytes> {
     // JSON comes in pieces of a few bytes, and each call of the encoder costs more than that.
     let mut encoder = io::BufWriter::new(zstd::Encoder::new(Vec::new(), COMPRESSION)?);
-    serde_json::to_writer(&mut encoder, file)?;
+    serde_json::to_writer(&mut encoder, &SnapshotFile { format: format_of(&state), meta, state })?;
     Ok(encoder.into_inner()?.finish()?.into())
 }
 
@@ -227,8 +226,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let (state, disk) = (Arc::clone(&self.state), self.machine.shared.disk.clone());
         let head = meta.clone();
         let snapshot = blocking(move || {
-            let bytes =
-                encode(&SnapshotFile { format: format_of(&state), meta: head, state: State::clone(&state) })?;
+            let bytes = encode(head, State::clone(&state))?;
             disk.save(&bytes)?;
             Ok(bytes)
         })
