@@ -24,10 +24,9 @@ use field::Field;
 use filter::{Failures, Filter, Requirements, Seen};
 use gantry_model::container::Mount;
 use gantry_model::id::{NodeId, ServiceId};
-use gantry_model::job::Work;
 use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::task::{NetworkAttachment, Task, TaskState};
-use preempt::Claims;
+use preempt::{Claims, priority};
 use spread::Picker;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -54,9 +53,9 @@ impl Group {
         self.bound.iter().chain(&self.free).copied()
     }
 
-    /// What the first task does for its job, if it has one.
-    fn work<'d>(&self, draft: &'d Draft<'_>) -> Option<&'d Work> {
-        draft.state.tasks.at(self.all().next()?)?.work.as_deref()
+    /// The task that stands for all of them.
+    fn first<'d>(&self, draft: &'d Draft<'_>) -> Option<&'d Task> {
+        draft.state.tasks.at(self.all().next()?).map(Arc::as_ref)
     }
 }
 
@@ -67,7 +66,7 @@ pub fn schedule(draft: &mut Draft<'_>) {
         return;
     }
     let mut field = Field::new(draft);
-    groups.sort_by_cached_key(|(_, group)| Reverse(group.work(draft).map_or(i32::MAX, |work| work.priority)));
+    groups.sort_by_cached_key(|(_, group)| Reverse(group.first(draft).map_or(i32::MAX, priority)));
     let mut claims = Claims::default();
     for ((service, _), group) in groups {
         if service.is_empty() {
@@ -77,8 +76,9 @@ pub fn schedule(draft: &mut Draft<'_>) {
             }
             continue;
         }
-        let of_job: Vec<Handle> = group.work(draft).map(|_| group.all().collect()).unwrap_or_default();
-        let first = group.all().next().and_then(|task| draft.state.tasks.at(task));
+        let first = group.first(draft);
+        let is_job = first.is_some_and(|task| task.work.is_some());
+        let of_job: Vec<Handle> = if is_job { group.all().collect() } else { Vec::new() };
         if let Some(why) =
             first.and_then(|task| predecessor(&draft.state, task).or_else(|| claims.hold_back(task)))
         {

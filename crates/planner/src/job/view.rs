@@ -105,7 +105,7 @@ pub fn summary(state: &State, service: &Service, now: Timestamp) -> Option<model
         },
         next: record.next,
         last: last.map(|run| Run { shards: Vec::new(), ..Run::clone(run) }),
-        trouble: trouble(state, &job, now),
+        trouble: trouble(state, &job, &runs, now),
         settings: job.spec,
         spec: None,
     })
@@ -120,7 +120,11 @@ pub fn troubles(state: &State, now: Timestamp) -> Vec<(String, Trouble)> {
     let leaderless = state.indexes.followers.iter().filter(|(leader, _)| is_absent(state, leader));
     ids.extend(leaderless.flat_map(|(_, followers)| followers));
     let jobs = ids.into_iter().filter_map(|id| Job::of(state.service(id)?));
-    jobs.filter_map(|job| Some((job.service.spec.name.clone(), trouble(state, &job, now)?))).collect()
+    let named = |job: Job<'_>| {
+        let found = trouble(state, &job, &state.runs_of(&job.service.id), now)?;
+        Some((job.service.spec.name.clone(), found))
+    };
+    jobs.filter_map(named).collect()
 }
 
 /// Whether no job has this name.
@@ -133,8 +137,8 @@ fn overdue(record: &JobRecord, now: Timestamp) -> Option<Timestamp> {
 }
 
 /// The worst that is wrong with a job.
-fn trouble(state: &State, job: &Job<'_>, now: Timestamp) -> Option<Trouble> {
-    let (record, runs) = (job.record(state), state.runs_of(&job.service.id));
+fn trouble(state: &State, job: &Job<'_>, runs: &[Arc<Run>], now: Timestamp) -> Option<Trouble> {
+    let record = job.record(state);
     let since = |time: Timestamp| words(now.duration_since(time));
     let rests = record.paused || job.spec.is_stopped();
     let failing = (record.failures >= FAILING && !rests).then(|| {
@@ -152,7 +156,7 @@ fn trouble(state: &State, job: &Job<'_>, now: Timestamp) -> Option<Trouble> {
         .map(|next| format!("a run was due {} ago, and no leader has made it", since(next)));
     let found = [
         (TroubleKind::Failing, failing),
-        (TroubleKind::Stuck, absent.or_else(|| stuck(state, &runs, now))),
+        (TroubleKind::Stuck, absent.or_else(|| stuck(state, runs, now))),
         (TroubleKind::Late, waiting.or(unmade)),
     ];
     found.into_iter().find_map(|(kind, detail)| Some(Trouble { kind, detail: detail? }))

@@ -27,7 +27,8 @@ fn reserved(task: &Task) -> (i64, i64) {
     task.spec.resources.reservations.as_ref().map_or((0, 0), |has| (has.nano_cpus, has.memory_bytes))
 }
 
-fn priority(task: &Task) -> i32 {
+/// How urgent a task is. Those of services go before all jobs.
+pub fn priority(task: &Task) -> i32 {
     task.work.as_ref().map_or(i32::MAX, |work| work.priority)
 }
 
