@@ -24,8 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(180);
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
     let rows = [
-        ("30 a second, evenly", delays(|number| format!("*:*:0.{:03}/1", number * 1000 / RATE), SECONDS)?),
-        ("30 at the same instant, each second", delays(|_| "* * * * * *".to_owned(), SECONDS)?),
+        ("30 a second, evenly", delays(|number| format!("*:*:0.{:03}/1", number * 1000 / RATE))?),
+        ("30 at the same instant, each second", delays(|_| "* * * * * *".to_owned())?),
         ("30 at the same instant, once: cron and dockerd", with_cron()?),
     ];
     let part = |delays: &[f64], percent: usize| delays[(delays.len() * percent).div_ceil(100) - 1];
@@ -49,7 +49,7 @@ pub fn run() -> Result<(), String> {
 }
 
 /// The sorted delays of jobs that run every second.
-fn delays(schedule: fn(usize) -> String, seconds: usize) -> Result<Vec<f64>, String> {
+fn delays(schedule: fn(usize) -> String) -> Result<Vec<f64>, String> {
     let (witness, nodes) = (Witness::default(), Nodes::up("bench", 3));
     (1..=3).for_each(|number| nodes.import_quick_to_stop(number));
     for number in 0..RATE {
@@ -62,8 +62,8 @@ fn delays(schedule: fn(usize) -> String, seconds: usize) -> Result<Vec<f64>, Str
     }
     // The first containers of a node make its bridge.
     let from = Timestamp::now() + SignedDuration::from_secs(5);
-    let counted = from..from + Duration::from_secs(seconds as u64);
-    Ok(gather(RATE * seconds, || {
+    let counted = from..from + Duration::from_secs(SECONDS as u64);
+    Ok(gather(RATE * SECONDS, || {
         let starts = witness.starts().into_iter().filter_map(|start| Some((start.due?, start.at)));
         starts.filter(|(due, _)| counted.contains(due)).collect()
     }))
@@ -147,7 +147,7 @@ pub fn resting() -> Result<(), String> {
     let rows = [
         ("created one by one through the API", format!("{created:.0?}")),
         ("the leader while nothing is due", format!("{:.2} % of a processor, {megabytes} MB", share * 100.0)),
-        ("a new leader's first plan, with all next times", format!("{first:.0?}")),
+        ("a planner's first plan, from a state in memory", format!("{first:.0?}")),
         ("from the start of a killed daemon until it has read them all", format!("{:.1?}", begun.elapsed())),
     ];
     table(&[&format!("{RESTING} jobs"), ""], &rows.map(|(name, value)| vec![name.to_owned(), value]));
