@@ -166,7 +166,12 @@ impl Controller {
             return Ok(());
         }
         let task = label(LABEL_TASK_NAME).unwrap_or_default();
-        self.engine.containers.rename(holder.id.as_str(), task).await.map_err(failed)
+        let holds_it = || self.engine.containers.get(holder.id.as_str()).is_ok_and(|now| now.name == name);
+        match self.engine.containers.rename(holder.id.as_str(), task).await {
+            Err(error) if holds_it() => Err(failed(error)),
+            // The holder's own task may have given the name back meanwhile, or removed the container.
+            _ => Ok(()),
+        }
     }
 
     /// Gives the name back to the container that served before, if it serves on: after an update that was taken back.
