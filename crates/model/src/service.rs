@@ -51,9 +51,9 @@ pub struct Service {
     pub updated_at: Option<Time>,
     /// Its specification.
     pub spec: ServiceSpec,
-    /// The specification before the last update.
+    /// The specification before the last update. It is large, and most jobs have none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub previous_spec: Option<ServiceSpec>,
+    pub previous_spec: Option<Box<ServiceSpec>>,
     /// Ports and virtual IPs.
     #[serde(deserialize_with = "nullable")]
     pub endpoint: Endpoint,

@@ -43,7 +43,7 @@ pub fn service_updated(
         // The scaler begins with the user's new number.
         updated.scale = None;
     }
-    updated.previous_spec = Some(std::mem::replace(&mut updated.spec, spec));
+    updated.previous_spec = Some(Box::new(std::mem::replace(&mut updated.spec, spec)));
     updated.update_status = None;
     if new_tasks {
         updated.spec_version += 1;
@@ -65,7 +65,7 @@ pub fn service_rolled_back(service: &Service, read: Version, now: Timestamp) -> 
         return Err(Invalid::Precondition(format!("service {} does not have a previous spec", service.id)));
     };
     let mut back = service.clone();
-    back.previous_spec = Some(std::mem::replace(&mut back.spec, previous));
+    back.previous_spec = Some(Box::new(std::mem::replace(&mut back.spec, *previous)));
     back.spec_version += 1;
     back.update_status = None;
     if back.spec.mode.is_job() {

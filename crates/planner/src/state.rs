@@ -420,11 +420,7 @@ impl State {
                 self.indexes.node(index, &node.id, Some(&node));
                 self.nodes.insert(Arc::new(*node));
             }
-            Object::Service(service) => {
-                let service = Arc::new(*service);
-                let (handle, old) = self.services.put(Arc::clone(&service));
-                self.indexes.service(index, handle, old.as_deref(), Some(&service));
-            }
+            Object::Service(service) => self.put_service(index, Arc::new(*service)),
             Object::Task(task) => self.put_task(index, *task),
             Object::Network(network) => {
                 let network = Arc::new(*network);
@@ -439,16 +435,23 @@ impl State {
                 self.indexes.data_touched = index;
                 self.configs.insert(Arc::new(*config));
             }
-            Object::Job(job) => {
-                self.indexes.touch_service(index, job.id.as_str());
-                self.jobs.insert(Arc::new(*job));
-            }
+            Object::Job(job) => self.put_job(index, Arc::new(*job)),
             Object::Run(run) => {
                 let run = Arc::new(*run);
                 let (handle, old) = self.runs.put(Arc::clone(&run));
                 self.indexes.run(index, handle, old.as_deref(), Some(&run));
             }
         }
+    }
+
+    fn put_service(&mut self, index: u64, service: Arc<Service>) {
+        let (handle, old) = self.services.put(Arc::clone(&service));
+        self.indexes.service(index, handle, old.as_deref(), Some(&service));
+    }
+
+    fn put_job(&mut self, index: u64, job: Arc<JobRecord>) {
+        self.indexes.touch_service(index, job.id.as_str());
+        self.jobs.insert(job);
     }
 
     fn put_task(&mut self, index: u64, task: Task) {

@@ -66,7 +66,7 @@ pub async fn update(
 fn inherit_auth(spec: &mut ServiceSpec, service: &Service, auth: RegistryAuthFrom) {
     let source = match auth {
         RegistryAuthFrom::Spec => Some(&service.spec),
-        RegistryAuthFrom::PreviousSpec => service.previous_spec.as_ref(),
+        RegistryAuthFrom::PreviousSpec => service.previous_spec.as_deref(),
     };
     let old =
         source.and_then(|spec| spec.task_template.container_spec.as_ref()).and_then(|c| c.pull_auth.clone());

@@ -168,8 +168,11 @@ fn react_to_failure(draft: &mut Draft<'_>, service: &Service, config: &UpdateCon
         set_status(draft, service, UpdateState::RollbackPaused, &format!("rollback paused {cause}"));
         return true;
     }
-    let previous =
-        service.previous_spec.clone().filter(|_| config.failure_action() == FailureAction::Rollback);
+    let previous = service
+        .previous_spec
+        .as_deref()
+        .cloned()
+        .filter(|_| config.failure_action() == FailureAction::Rollback);
     let Some(previous) = previous else {
         set_status(draft, service, UpdateState::Paused, &format!("update paused {cause}"));
         return true;

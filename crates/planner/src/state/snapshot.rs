@@ -33,15 +33,24 @@ struct Incoming {
     index: u64,
     cluster: Option<ClusterRecord>,
     nodes: Vec<Node>,
-    services: Vec<Service>,
+    services: Vec<Shared<Service>>,
     tasks: Vec<Task>,
     networks: Vec<ClusterNetwork>,
     secrets: Vec<Secret>,
     configs: Vec<Config>,
     #[serde(default)]
-    jobs: Vec<JobRecord>,
+    jobs: Vec<Shared<JobRecord>>,
     #[serde(default)]
     runs: Vec<Run>,
+}
+
+/// An object that is read into its final place. A list of very many large ones would be copied as it grows, and once more.
+struct Shared<T>(Arc<T>);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shared<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        T::deserialize(from).map(|object| Self(Arc::new(object)))
+    }
 }
 
 fn listed<T: Keyed>(table: &Table<T>) -> Vec<&T> {
@@ -85,11 +94,11 @@ impl<'de> Deserialize<'de> for State {
             state.indexes.network(read.index, None, Some(&network));
             state.networks.insert(Arc::new(network));
         }
-        for service in read.services {
-            state.insert(read.index, Object::Service(Box::new(service)));
+        for Shared(service) in read.services {
+            state.put_service(read.index, service);
         }
-        for job in read.jobs {
-            state.insert(read.index, Object::Job(Box::new(job)));
+        for Shared(job) in read.jobs {
+            state.put_job(read.index, job);
         }
         for run in read.runs {
             state.insert(read.index, Object::Run(Box::new(run)));
