@@ -168,6 +168,13 @@ pub struct Node {
     daemon: Option<processes::Recorded>,
 }
 
+impl Node {
+    /// The id of the process that holds its namespaces.
+    pub fn holder(&self) -> u32 {
+        self.holder.pid.unsigned_abs()
+    }
+}
+
 /// A playground that is up.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Playground {

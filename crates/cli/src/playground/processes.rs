@@ -188,9 +188,21 @@ fn end_all(chosen: impl Fn(i32) -> bool) -> Result<(), Error> {
                 let _ = kill_process(pid, Signal::KILL);
             }
         }
+        found.iter().for_each(|process| thaw(process.pid));
         found.iter().try_for_each(Recorded::end)?;
     }
     Err(failed("end the processes of a node")(io::Error::other("new ones appear again and again")))
+}
+
+/// With cgroups of version 1, a paused process takes no signal, not even SIGKILL.
+fn thaw(pid: i32) {
+    let text = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+    let Some((_, path)) = text.lines().find_map(|line| line.split_once(":freezer:")) else { return };
+    let cgroup = Hierarchies::detect().and_then(|hierarchies| Cgroup::at(&hierarchies, path));
+    if let Some(cgroup) = cgroup.ok().filter(Cgroup::is_frozen) {
+        // If this fails, the wait for the process does, too.
+        let _ = cgroup.thaw();
+    }
 }
 
 fn pids() -> impl Iterator<Item = i32> {
