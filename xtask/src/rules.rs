@@ -26,6 +26,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-builder", &["model", "dockerfile", "linux", "images", "engine"]),
     ("gantry-registry", &["model", "images"]),
     ("gantry-cluster", &["model", "planner"]),
+    ("gantry-migration", &["model", "api", "linux", "images", "network", "engine", "planner", "cluster"]),
     (
         "gantry-daemon",
         &[
@@ -44,6 +45,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dockerfile",
             "buildkit",
             "panel",
+            "migration",
         ],
     ),
     // cli needs linux for terminals, doctor and playground, and dockerfile for .dockerignore.

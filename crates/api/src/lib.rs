@@ -14,6 +14,7 @@
 //! | [`container`], [`exec`], [`stats`] | containers |
 //! | [`image`], [`network`], [`volume`] | images, networks, volumes |
 //! | [`task`] | tasks of services |
+//! | [`migration`] | taking over from Docker |
 //! | [`system`], [`event`] | version, info, disk usage, events |
 
 pub mod artifact;
@@ -26,6 +27,7 @@ pub mod event;
 pub mod exec;
 pub mod filters;
 pub mod image;
+pub mod migration;
 pub mod network;
 pub mod progress;
 pub mod query;

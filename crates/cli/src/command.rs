@@ -12,6 +12,7 @@ pub mod each;
 pub mod image;
 pub mod inspect;
 pub mod job;
+pub mod migrate;
 pub mod network;
 pub mod node;
 pub mod panel;
@@ -68,6 +69,8 @@ pub enum Command {
     Info(system::info::Arguments),
     /// Check what this host and this cluster need, and say what is missing
     Doctor(doctor::Arguments),
+    /// Take over what Docker runs on this machine, or give it back
+    Migrate(migrate::Arguments),
     /// Show the cluster in a browser
     Panel(panel::Arguments),
     /// A cluster of real nodes on this machine, to try things out
@@ -191,6 +194,7 @@ impl Command {
             Command::Version(arguments) => system::version::run(arguments, context).await,
             Command::Info(arguments) => system::info::run(arguments, context).await,
             Command::Doctor(arguments) => doctor::run(arguments, context).await,
+            Command::Migrate(arguments) => migrate::run(arguments, context).await,
             Command::Panel(arguments) => panel::run(arguments, context).await,
             Command::Playground(arguments) => playground::run(arguments),
             Command::Completion(arguments) => completion::run(&arguments),

@@ -60,11 +60,21 @@ pub struct Node {
     pub puller: Arc<Puller>,
     /// Folder for sockets.
     pub run_root: PathBuf,
-    /// The address at which containers reach the host.
+    /// The address at which containers reach the host, if the settings name one.
     pub host_gateway: Option<IpAddr>,
+    /// Knows the default network.
+    pub networks: Arc<gantry_network::Networks>,
 }
 
 impl Node {
+    /// The address at which containers reach the host. A migration may change that of the default network.
+    fn host_gateway(&self) -> Option<IpAddr> {
+        self.host_gateway.or_else(|| {
+            let bridge = self.networks.inspect(gantry_model::container::NetworkMode::BRIDGE).ok()?;
+            bridge.spec.subnets().find_map(|(_, config)| config.gateway.parse().ok())
+        })
+    }
+
     /// Records an image with what is to be stated about it, and gives it these names.
     async fn put(
         &self,

@@ -71,6 +71,8 @@ pub struct Daemon {
     pub engine: Engine,
     /// This node's part in a cluster.
     pub cluster: Cluster,
+    /// Takes over from Docker.
+    pub migrations: gantry_migration::Migrations,
     /// The parts that builds need.
     pub node: builds::Node,
     /// The server for BuildKit's clients.

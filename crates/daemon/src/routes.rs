@@ -13,6 +13,7 @@ mod history;
 mod hosts;
 mod images;
 mod jobs;
+mod migration;
 mod networks;
 mod nodes;
 mod panel;
@@ -46,6 +47,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(networks::routes())
         .merge(volumes::routes())
         .merge(swarm::routes())
+        .merge(migration::routes())
         .merge(nodes::routes())
         .merge(panel::routes())
         .merge(registry::routes())

@@ -34,7 +34,6 @@ use gantry_builder::{Builder, BuilderConfig};
 use gantry_cluster::{Cluster, ClusterConfig};
 use gantry_engine::{Engine, Event};
 use gantry_images::Store;
-use gantry_model::container::NetworkMode;
 use gantry_network::Networks;
 use gantry_registry::Registry;
 use gantry_router::Front;
@@ -240,6 +239,9 @@ async fn open(
     let images = images.map_err(|source| StartError::Images { path: root.clone(), source })?;
     let networks = blocking("opening the networks", move || Networks::open(network_config)).await?;
     let networks = networks.map_err(StartError::Networks)?;
+    if let Err(error) = gantry_migration::link_socket(&root, engine_config.api_socket.as_deref()) {
+        tracing::warn!(error = crate::http::error::chain(&error), "answer at Docker's socket");
+    }
     let engine = Engine::open(engine_config, Arc::clone(&images), Arc::clone(&networks)).await;
     let engine = engine.map_err(|source| StartError::Engine { path: root, source })?;
     let puller = Arc::new(Puller::new(Arc::clone(&images), registries));
@@ -259,6 +261,15 @@ async fn open(
     let panel = Access::open(&settings.data_root, &settings.panel)?;
     let node = open_builds(&settings, &id, &engine, &images, &puller, &networks).await?;
     let builds = gantry_buildkit::Server::new(Backend::new(node.clone()));
+    let migrations = gantry_migration::Migrations::new(gantry_migration::Node {
+        id: id.clone(),
+        folder: settings.data_root.clone(),
+        engine: engine.clone(),
+        images: Arc::clone(&images),
+        networks: Arc::clone(&networks),
+        cluster: cluster.clone(),
+    });
+    migrations.resume();
     let listeners = Arc::default();
     let daemon = Daemon {
         settings,
@@ -272,6 +283,7 @@ async fn open(
         certificates: front::acme::Failures::default(),
         engine,
         cluster,
+        migrations,
         node,
         builds,
         registry,
@@ -286,12 +298,6 @@ async fn open(
     Ok(Arc::new(daemon))
 }
 
-/// The address at which containers in the default network reach the host.
-fn own_address(networks: &Networks) -> Option<std::net::IpAddr> {
-    let bridge = networks.inspect(NetworkMode::BRIDGE).ok()?;
-    bridge.spec.subnets().find_map(|(_, config)| config.gateway.parse().ok())
-}
-
 /// Opens the builder, with what its builds need.
 async fn open_builds(
     settings: &Settings,
@@ -299,7 +305,7 @@ async fn open_builds(
     engine: &Engine,
     images: &Arc<Store>,
     puller: &Arc<Puller>,
-    networks: &Networks,
+    networks: &Arc<Networks>,
 ) -> Result<Node, StartError> {
     let folder = settings.data_root.join("builds");
     let config = BuilderConfig { folder: folder.clone(), registries: Arc::clone(puller.registries()) };
@@ -315,7 +321,8 @@ async fn open_builds(
         puller: Arc::clone(puller),
         run_root: settings.run_root.clone(),
         // A step's container has IPv4 in any case.
-        host_gateway: gateways.iter().find(|ip| ip.is_ipv4()).copied().or_else(|| own_address(networks)),
+        host_gateway: gateways.iter().find(|ip| ip.is_ipv4()).copied(),
+        networks: Arc::clone(networks),
     })
 }
 

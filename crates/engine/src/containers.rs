@@ -3,6 +3,7 @@
 //! | module | what it holds |
 //! |---|---|
 //! | `create`, `launch`, `lifecycle`, `control`, `remove` | the life of a container, in this order |
+//! | `import` | a container that another engine has made |
 //! | `reopen` | what a new engine does with the containers of a dead one |
 //! | `transient` | processes on a root file system that do not belong to a container |
 //! | `network`, `addresses`, `links` | their networks |
@@ -21,6 +22,7 @@ mod files;
 mod health;
 pub(crate) mod image_config;
 mod image_mounts;
+mod import;
 mod launch;
 mod lifecycle;
 mod links;

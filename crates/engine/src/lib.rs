@@ -62,4 +62,4 @@ pub use request::*;
 pub use sandboxes::{Given, NetworkSource, Sandboxes};
 pub use stats::Stats;
 pub use view::*;
-pub use volumes::{Found, VolumeDriver, Volumes};
+pub use volumes::{Found, Gathered, VolumeDriver, Volumes};

@@ -21,6 +21,11 @@ trait LogDriver: Sync {
 const DRIVERS: [(&str, &dyn LogDriver); 3] =
     [("none", &Nowhere), ("json-file", &JsonFile), ("local", &JsonFile)];
 
+/// Whether there is a driver of this name.
+pub(crate) fn exists(name: &str) -> bool {
+    DRIVERS.iter().any(|(known, _)| *known == name)
+}
+
 /// Chooses the log of a container. Also returns warnings for the user.
 pub(crate) fn choose(log: &Log, defaults: &EngineConfig) -> Result<(LogChoice, Vec<String>)> {
     let found = DRIVERS.into_iter().find(|(name, _)| *name == log.driver);

@@ -1,6 +1,6 @@
 //! The requests to the engine: arguments of create, update, logs, attach, exec, wait, remove and commit.
 
-use crate::view::ContainerView;
+use crate::view::{ContainerView, StateView};
 use bytes::Bytes;
 use gantry_model::container::{Program, Resources, RestartPolicy, Spec, StopTimeout};
 use gantry_model::endpoint::EndpointSpec;
@@ -32,6 +32,31 @@ pub struct CreateRequest {
     pub platform: Option<String>,
     /// Files that the container gets in memory (the cluster's secrets and configs).
     pub files: Vec<InjectedFile>,
+}
+
+/// A container of another engine.
+#[derive(Debug, Clone)]
+pub struct ImportRequest {
+    /// Its id.
+    pub id: ContainerId,
+    /// Its name.
+    pub name: String,
+    /// When it was created.
+    pub created: Timestamp,
+    /// The id of its image here.
+    pub image_id: String,
+    /// Its specification, merged with the image's configuration.
+    pub spec: Spec,
+    /// Settings for its networks, by name.
+    pub networks: BTreeMap<String, EndpointSpec>,
+    /// Its last addresses, by the network's name. It gets them again if they are free.
+    pub addresses: BTreeMap<String, Vec<std::net::IpAddr>>,
+    /// The names of its volumes, by their place inside.
+    pub volumes: BTreeMap<String, String>,
+    /// How its last run ended. The status is "created" or "exited".
+    pub state: StateView,
+    /// Its writable layer, a folder of overlayfs. It is copied.
+    pub upper: Option<std::path::PathBuf>,
 }
 
 /// A file that a container gets in memory. It is never written to a layer or a log.

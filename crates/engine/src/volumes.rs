@@ -9,8 +9,10 @@ mod driver;
 mod fill;
 mod local;
 mod locks;
+mod shared;
 
 pub use driver::{Found, VolumeDriver};
+pub use shared::Gathered;
 
 use crate::context::{Context, blocking, random_id};
 use crate::error::{Error, Result, parameter};

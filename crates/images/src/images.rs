@@ -238,6 +238,22 @@ impl Store {
         })
     }
 
+    /// Gives an image the names that it has in another engine: tags, and the digests under which a registry has it. The caller
+    /// vouches for these, because the manifests are not here. Blocks on the disk.
+    pub fn name_as(&self, image: &ImageId, names: &[Reference]) -> Result<()> {
+        for name in names.iter().filter(|name| self.resolve(&name.to_string()).ok() != Some(*image)) {
+            let Some(digest) = name.digest() else {
+                self.tag(&image.to_string(), name)?;
+                continue;
+            };
+            self.catalog.change_loosely(SOON, |state| {
+                let image = resolve_in(state, &image.to_string())?;
+                Ok::<_, Error>((lead(state, &name.with_digest(digest), &[image]), ()))
+            })?;
+        }
+        self.settle()
+    }
+
     /// Removes a name, and also the image if that was its last one (`docker rmi`). If containers use the
     /// image, it stays, or the removal is refused, as with Docker. Blocks on the disk.
     pub fn remove(self: &Arc<Self>, name: &str, force: bool, in_use: InUse<'_>) -> Result<Vec<Removed>> {

@@ -20,6 +20,7 @@ const NEW_CHAIN: u16 = SUBSYSTEM | 3;
 const GET_CHAIN: u16 = SUBSYSTEM | 4;
 const DELETE_CHAIN: u16 = SUBSYSTEM | 5;
 const NEW_RULE: u16 = SUBSYSTEM | 6;
+const GET_RULE: u16 = SUBSYSTEM | 7;
 const DELETE_RULE: u16 = SUBSYSTEM | 8;
 const NEW_SET: u16 = SUBSYSTEM | 9;
 const GET_SET: u16 = SUBSYSTEM | 10;
@@ -260,6 +261,13 @@ impl Transaction {
         self.push(m)
     }
 
+    /// Removes one rule, by the handle that [`rules`] tells.
+    pub fn delete_rule(&mut self, chain: &str, handle: u64) -> &mut Self {
+        let mut m = self.message(DELETE_RULE, 0, format!("delete rule {handle} of chain {chain}"));
+        m.attr_str(1, &self.table).attr_str(2, chain).attr(3, &handle.to_be_bytes());
+        self.push(m)
+    }
+
     /// Creates a named set or map with its elements. If one with the same type exists, the elements are added
     /// to it.
     pub fn set(&mut self, name: &str, set: &Set) -> &mut Self {
@@ -452,6 +460,45 @@ pub fn contents(socket: &mut Socket, family: Family, table: &str) -> Result<Cont
         })?;
     }
     Ok(contents)
+}
+
+/// An existing rule, of any program.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedRule {
+    /// Its number in its table.
+    pub handle: u64,
+    expressions: Vec<u8>,
+}
+
+impl ListedRule {
+    /// Whether it holds this name: that of a link, of a kind of expression, or of a target of iptables.
+    pub fn mentions(&self, name: &str) -> bool {
+        let name = [name.as_bytes(), b"\0"].concat();
+        self.expressions.windows(name.len()).any(|bytes| bytes == name)
+    }
+}
+
+/// Lists the rules of a chain. One that does not exist has none.
+pub fn rules(
+    socket: &mut Socket,
+    family: Family,
+    table: &str,
+    chain: &str,
+) -> Result<Vec<ListedRule>, Error> {
+    let mut m = Message::new(GET_RULE, 0, format!("nf_tables: list chain {chain} of table {table}"));
+    m.put(&[family.number(), 0, 0, 0]).attr_str(1, table).attr_str(2, chain);
+    let mut rules = Vec::new();
+    socket.dump(m, |_, payload| {
+        let Some((_, attrs)) = payload.split_at_checked(4) else { return };
+        let find = |wanted| attributes(attrs).find(|(kind, _)| *kind == wanted).map(|(_, value)| value);
+        if let Some(handle) = find(3).and_then(|value| value.first_chunk()) {
+            rules.push(ListedRule {
+                handle: u64::from_be_bytes(*handle),
+                expressions: find(4).unwrap_or_default().to_vec(),
+            });
+        }
+    })?;
+    Ok(rules)
 }
 
 /// An existing base chain of any table.

@@ -132,6 +132,19 @@ pub fn check_supported(spec: &NetworkSpec) -> Result<()> {
     options::check(spec)
 }
 
+/// Refuses a complete specification from another engine, as far as that does not depend on this node.
+pub fn check_foreign(spec: &NetworkSpec) -> Result<()> {
+    check_name(&spec.name)?;
+    check_new(spec)?;
+    if spec.config_from.is_none() {
+        check_supported(spec)?;
+    }
+    if !spec.config_only {
+        crate::drivers::find(&spec.driver)?;
+    }
+    spec.families().into_iter().try_for_each(|family| config_of(spec, family).map(drop))
+}
+
 /// The requested subnet of a family, if there is one.
 pub fn config_of(spec: &NetworkSpec, family: IpFamily) -> Result<Option<&IpamConfig>> {
     let mut found = None;

@@ -42,8 +42,8 @@ impl Networks {
         self.make(random_id()?, now(), spec)
     }
 
-    /// Creates a cluster network that each node makes itself, from the template on this node that it names.
-    /// An existing one is not changed.
+    /// Creates a network that has its id already: one of another engine, or one of the cluster that each node makes itself, from
+    /// the template on this node that it names. An existing one is not changed.
     pub fn adopt(&self, network: &Network) -> Result<()> {
         if self.lock().networks.contains_key(&network.id) {
             return Ok(());
@@ -106,6 +106,46 @@ impl Networks {
         Ok(local.network)
     }
 
+    /// Gives the default network these subnets, in place of those of the same families. No container may run in it.
+    pub fn renumber_default(&self, subnets: Vec<IpamConfig>) -> Result<()> {
+        let _alone = self.definitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let used = self.used_by_others()?;
+        let local = {
+            let mut inner = self.lock();
+            let old = find(&inner, "bridge")?.clone();
+            check_unused(&inner, &old)?;
+            let mut network = old.network.clone();
+            let mut taken = self.taken(&inner);
+            taken.retain(|subnet| old.driven.layouts().iter().all(|own| own.subnet != *subnet));
+            for config in subnets {
+                let subnet = definition::layout(&config)?.subnet;
+                self.check_free(&network.spec, subnet, &taken, &used)?;
+                let configs = &mut network.spec.ipam.config;
+                configs.retain(|other| {
+                    Subnet::parse(&other.subnet).is_ok_and(|other| other.family() != subnet.family())
+                });
+                configs.push(config);
+                configs.sort_by_key(|config| config.subnet.contains(':'));
+            }
+            let local = Local::new(network, &self.config.default_bridge.link)?;
+            inner.networks.insert(local.network.id.clone(), local.clone());
+            local
+        };
+        self.keep_networks()?;
+        // The bridge's hardware address follows from its subnet.
+        self.remove_links(&local);
+        self.ensure_links(&local)?;
+        self.refresh_table()
+    }
+
+    /// How the names of the links begin over which packets of the default network and of the cluster are forwarded.
+    pub fn link_prefixes(&self) -> Vec<String> {
+        use crate::overlay::{BRIDGE_PREFIX, MESH_LINK, TUNNEL_PREFIX};
+        [&self.config.default_bridge.link, BRIDGE_PREFIX, TUNNEL_PREFIX, MESH_LINK]
+            .map(str::to_owned)
+            .to_vec()
+    }
+
     /// All local networks, the predefined ones first, then by name.
     pub fn list(&self) -> Vec<Network> {
         let mut all: Vec<Network> =
@@ -147,21 +187,7 @@ impl Networks {
             if is_predefined(name) {
                 return Err(NetworkError::RemovePredefined(name.clone()));
             }
-            let users: Vec<String> = inner
-                .sandboxes
-                .values()
-                .filter(|record| record.endpoints.iter().any(|e| e.endpoint.network_id == *id))
-                .map(|record| {
-                    format!(
-                        "name:{:?} id:{:?}",
-                        record.spec.name,
-                        record.spec.id.get(..12).unwrap_or_default()
-                    )
-                })
-                .collect();
-            if !users.is_empty() {
-                return Err(NetworkError::InUse { name: name.clone(), endpoints: users.join(", ") });
-            }
+            check_unused(&inner, &local)?;
             check_no_follower(&inner, name)?;
             inner.networks.remove(id);
             local
@@ -389,6 +415,23 @@ impl Networks {
         let addresses = self.host.route("addresses", |socket| socket.addresses()).unwrap_or_default();
         addresses.iter().any(|a| a.link == link.index && Subnet::new(a.ip, a.prefix).network() == subnet)
     }
+}
+
+/// Refuses a network in which a container runs.
+fn check_unused(inner: &Inner, local: &Local) -> Result<()> {
+    let (id, name) = (&local.network.id, &local.network.spec.name);
+    let users: Vec<String> = inner
+        .sandboxes
+        .values()
+        .filter(|record| record.endpoints.iter().any(|e| e.endpoint.network_id == *id))
+        .map(|record| {
+            format!("name:{:?} id:{:?}", record.spec.name, record.spec.id.get(..12).unwrap_or_default())
+        })
+        .collect();
+    if !users.is_empty() {
+        return Err(NetworkError::InUse { name: name.clone(), endpoints: users.join(", ") });
+    }
+    Ok(())
 }
 
 /// The configuration of a subnet whose gateway has this address, unless the address is the subnet's own.

@@ -83,7 +83,7 @@ impl Local {
 }
 
 /// Name of the bridge of a user's network.
-pub(crate) fn bridge_link(id: &str) -> String {
+pub fn bridge_link(id: &str) -> String {
     format!("br-{}", id.get(..12).unwrap_or(id))
 }
 

@@ -49,14 +49,17 @@ pub const MESH_LINK: &str = "gmesh";
 /// may have changed them.
 const BELIEF: Duration = Duration::from_secs(5);
 
+pub(crate) const BRIDGE_PREFIX: &str = "gov";
+pub(crate) const TUNNEL_PREFIX: &str = "gvx";
+
 /// Name of the bridge of an overlay network.
 pub fn bridge_link(vni: u32) -> String {
-    format!("gov{vni}")
+    format!("{BRIDGE_PREFIX}{vni}")
 }
 
 /// Name of the VXLAN device of an overlay network.
 pub fn tunnel_link(vni: u32) -> String {
-    format!("gvx{vni}")
+    format!("{TUNNEL_PREFIX}{vni}")
 }
 
 /// The known state of the cluster networks.

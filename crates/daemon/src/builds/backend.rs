@@ -49,7 +49,7 @@ impl gantry_buildkit::Backend for Backend {
             id: self.node.id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             platforms: vec![Platform::host()],
-            host_gateway: self.node.host_gateway,
+            host_gateway: self.node.host_gateway(),
         }
     }
 

@@ -176,6 +176,15 @@ impl From<gantry_cluster::Error> for ApiError {
     }
 }
 
+impl From<gantry_migration::Error> for ApiError {
+    fn from(error: gantry_migration::Error) -> Self {
+        match error {
+            gantry_migration::Error::Refused(why) => Self::conflict(why),
+            error => Self::internal(chain(&error)),
+        }
+    }
+}
+
 impl From<gantry_api::config::Invalid> for ApiError {
     fn from(error: gantry_api::config::Invalid) -> Self {
         Self::bad_request(error.to_string())

@@ -4,6 +4,7 @@
 use super::endpoints::{self, memberships, place_links};
 use super::{Containers, image_config, image_error, merge, mounts, places, restart};
 use crate::cdi::Devices;
+use crate::config::EngineConfig;
 use crate::container::Container;
 use crate::context::{blocking, random_id};
 use crate::error::{Error, Result, io, parameter};
@@ -68,12 +69,24 @@ impl Containers {
             networks,
             mounts,
             log,
-            ..Record::new(id.clone(), name.clone(), spec)
+            ..Record::new(id.clone(), name, spec)
         };
-        match self.make(record, request.files).await {
+        self.make_or_unmake(record, request.files, |_| Ok(())).await?;
+        Ok(Created { id, warnings })
+    }
+
+    /// Makes a container whose name is taken for it, or leaves nothing of it. `fill` writes into its new folders, and may block.
+    pub(super) async fn make_or_unmake(
+        &self,
+        record: Record,
+        files: Vec<InjectedFile>,
+        fill: impl FnOnce(&mut Record) -> Result<()> + Send + 'static,
+    ) -> Result<()> {
+        let (id, name) = (record.id.clone(), record.name.clone());
+        match self.make(record, files, fill).await {
             Ok(container) => {
                 self.directory.event(&container, "create", &[]);
-                Ok(Created { id, warnings })
+                Ok(())
             }
             Err(error) => {
                 self.directory.free_name(&name);
@@ -84,11 +97,17 @@ impl Containers {
     }
 
     /// Creates the parts on disk, then the record. Until the record is durable, the container does not exist.
-    async fn make(&self, mut record: Record, files: Vec<InjectedFile>) -> Result<Arc<Container>> {
+    async fn make(
+        &self,
+        mut record: Record,
+        files: Vec<InjectedFile>,
+        fill: impl FnOnce(&mut Record) -> Result<()> + Send + 'static,
+    ) -> Result<Arc<Container>> {
         let this = self.clone();
         let mut record = blocking("making a container's files", move || {
             record.rootfs = this.prepare_rootfs(&record)?;
             this.make_folders(&mut record, files)?;
+            fill(&mut record)?;
             Ok(record)
         })
         .await?;
@@ -208,13 +227,7 @@ impl Containers {
         if spec.runtime.is_empty() {
             spec.runtime.clone_from(&config.default_runtime);
         }
-        if !config.runtimes.contains_key(&spec.runtime) {
-            return Err(parameter(format!(
-                "unknown or invalid runtime name: {} (known: {})",
-                spec.runtime,
-                config.runtimes.keys().cloned().collect::<Vec<_>>().join(", ")
-            )));
-        }
+        check_runtime(&spec.runtime, config)?;
         if !spec.resources.device_requests.is_empty() {
             Devices::read(&config.device_folders).check(&spec.resources.device_requests)?;
         }
@@ -235,7 +248,7 @@ impl Containers {
     }
 
     /// The mounts of the containers whose volumes this one uses, and whether they are writable.
-    fn inherited_mounts(&self, spec: &Spec) -> Result<Vec<(bool, Vec<ContainerMount>)>> {
+    pub(super) fn inherited_mounts(&self, spec: &Spec) -> Result<Vec<(bool, Vec<ContainerMount>)>> {
         let of = |from: &VolumesFrom| {
             let mounts = self.named_in_request(&from.container)?.record().mounts.clone();
             // tmpfs mounts are not shared.
@@ -289,6 +302,15 @@ fn is_id(name: &str) -> bool {
 fn with_tag(name: &str) -> String {
     let last = name.rsplit('/').next().unwrap_or(name);
     if last.contains([':', '@']) { name.to_owned() } else { format!("{name}:latest") }
+}
+
+/// Refuses a runtime that the engine does not know.
+pub(super) fn check_runtime(name: &str, config: &EngineConfig) -> Result<()> {
+    if config.runtimes.contains_key(name) {
+        return Ok(());
+    }
+    let known = config.runtimes.keys().cloned().collect::<Vec<_>>().join(", ");
+    Err(parameter(format!("unknown or invalid runtime name: {name} (known: {known})")))
 }
 
 /// Refuses impossible settings before anything is created.

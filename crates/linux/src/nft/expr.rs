@@ -255,6 +255,18 @@ impl Rule {
         self.with(Expr::Meta { key: MetaKey::InputName, to: R0 }).compare(true, link_name(link))
     }
 
+    /// The packet arrived on a link whose name begins like this. iptables can read such a rule.
+    #[must_use]
+    pub fn input_like(self, prefix: &str) -> Self {
+        self.with(Expr::Meta { key: MetaKey::InputName, to: R0 }).compare(true, prefix.as_bytes().to_vec())
+    }
+
+    /// The packet leaves on a link whose name begins like this.
+    #[must_use]
+    pub fn output_like(self, prefix: &str) -> Self {
+        self.with(Expr::Meta { key: MetaKey::OutputName, to: R0 }).compare(true, prefix.as_bytes().to_vec())
+    }
+
     /// The packet did not arrive on this link.
     #[must_use]
     pub fn not_input(self, link: &str) -> Self {

@@ -1,0 +1,128 @@
+//! Importing a container that another engine has made: it keeps its id, its past, its files and its log.
+
+use super::create::check;
+use super::endpoints::{self, memberships, place_links};
+use super::{Containers, mounts};
+use crate::config::EngineConfig;
+use crate::error::{Error, Result, io};
+use crate::record::Record;
+use crate::request::{Created, ImportRequest};
+use crate::{log_driver, rootfs};
+use gantry_images::unpack::Whiteouts;
+use gantry_linux::root::Root;
+use gantry_model::container::{ContainerMount, ContainerStatus, MountSource};
+use std::collections::BTreeMap;
+use std::io::{BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+/// Writes the log of a container so far, in Docker's format `json-file`. May block.
+pub type Log = Box<dyn FnOnce(&mut dyn Write) -> std::io::Result<()> + Send>;
+
+impl Containers {
+    /// Whether there is a log driver of this name.
+    pub fn has_log_driver(name: &str) -> bool {
+        log_driver::exists(name)
+    }
+
+    /// Refuses what [`Containers::import`] would refuse, as far as that does not depend on other objects.
+    pub fn check_import(request: &ImportRequest, config: &EngineConfig) -> Result<()> {
+        let spec = &request.spec;
+        endpoints::check_shared(spec)?;
+        check(spec)?;
+        if !spec.runtime.is_empty() {
+            super::create::check_runtime(&spec.runtime, config)?;
+        }
+        if !spec.log.driver.is_empty() {
+            log_driver::choose(&spec.log, config)?;
+        }
+        memberships(&spec.network, &request.networks, &spec.mac_address, |_| None).map(drop)
+    }
+
+    /// Makes a container that does not run. Its image, volumes and networks must exist, and the containers that it names. It is
+    /// durable when this returns.
+    pub async fn import(&self, request: ImportRequest, log: Log) -> Result<Created> {
+        let this = self.clone();
+        let whole = tokio::spawn(async move { this.import_whole(request, log).await });
+        whole.await.map_err(|_| Error::Cancelled("importing a container"))?
+    }
+
+    async fn import_whole(&self, mut request: ImportRequest, log: Log) -> Result<Created> {
+        Self::check_import(&request, &self.context.config)?;
+        if self.directory.find(request.id.as_str()).is_ok() {
+            return Err(Error::Conflict(format!("container {} exists already", request.id)));
+        }
+        let (upper, mut warnings) = (request.upper.take(), Vec::new());
+        let record = self.imported(request, &mut warnings)?;
+        let (this, id) = (self.clone(), record.id.clone());
+        self.directory.take_name(&record.name, id.as_str())?;
+        let fill = move |record: &mut Record| {
+            if let Some(upper) = upper {
+                copy_layer(&upper, &record.rootfs.upper)?;
+            }
+            write_log(&this.context.log_path(&record.id), log)
+        };
+        self.make_or_unmake(record, Vec::new(), fill).await?;
+        Ok(Created { id, warnings })
+    }
+
+    /// The record of such a container. Its specification was merged with its image's long ago.
+    fn imported(&self, request: ImportRequest, warnings: &mut Vec<String>) -> Result<Record> {
+        let mut spec = request.spec;
+        self.complete(&mut spec, warnings)?;
+        let (log, _told_at_its_creation) = log_driver::choose(&spec.log, &self.context.config)?;
+        let find = |reference: &str| self.sandboxes.network(reference);
+        let mut networks = memberships(&spec.network, &request.networks, &spec.mac_address, find)?;
+        place_links(&spec, &mut networks)?;
+        self.resolve_links(&mut spec, warnings)?;
+        let mut mounts = mounts::plan(&spec, self.inherited_mounts(&spec)?)?;
+        mounts::let_go_of(&mut mounts, &self.context.config.data_dir)?;
+        name_volumes(&mut mounts, &request.volumes);
+        let addresses = request.addresses.into_iter().filter_map(|(name, had)| Some((find(&name)?.1, had)));
+        Ok(Record {
+            created: request.created,
+            image_id: request.image_id,
+            networks,
+            addresses: addresses.collect(),
+            mounts,
+            log,
+            has_run: request.state.status != ContainerStatus::Created,
+            stopped_by_user: true,
+            state: request.state,
+            ..Record::new(request.id, request.name, spec)
+        })
+    }
+}
+
+/// Gives the mounts the volumes that they had. These exist, and have their content.
+fn name_volumes(mounts: &mut [ContainerMount], had: &BTreeMap<String, String>) {
+    for mount in mounts {
+        let known = had
+            .iter()
+            .find(|(place, _)| gantry_model::container::clean_path(place) == Path::new(&mount.destination));
+        if let (MountSource::Volume { name, options, no_copy, .. }, Some((_, known))) =
+            (&mut mount.source, known)
+        {
+            name.clone_from(known);
+            options.clear();
+            *no_copy = true;
+        }
+    }
+}
+
+/// Copies a writable layer, with overlayfs's marks for what was removed. Blocks.
+fn copy_layer(from: &Path, to: &Path) -> Result<()> {
+    rootfs::copy_tree(Root::open(from)?, Root::open(to)?, Whiteouts::Overlay)
+        .map_err(io("copy the files of", from))
+}
+
+/// Blocks.
+fn write_log(path: &Path, log: Log) -> Result<()> {
+    let write = || {
+        let file = std::fs::File::options().write(true).create_new(true).mode(0o640).open(path)?;
+        let mut to = BufWriter::with_capacity(128 << 10, file);
+        log(&mut to)?;
+        to.flush()
+    };
+    write().map_err(io("write", path))
+}

@@ -1,0 +1,61 @@
+//! Volumes whose content lies in another engine's folder. Their own folder has a link in its place.
+//!
+//! Removing such a volume removes only the link.
+
+use super::{LOCAL, Volumes};
+use crate::error::{Error, Result, io, parameter};
+use crate::request::{VolumeRequest, VolumeView};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
+use std::path::{Path, PathBuf};
+
+/// Where the content of a shared volume is after [`Volumes::gather`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Gathered {
+    /// In the engine's folder.
+    Here,
+    /// Where it was, because that is another file system.
+    Elsewhere,
+    /// Where it was, because no volume uses it.
+    Unshared,
+}
+
+impl Volumes {
+    /// Creates a local volume whose content is an existing folder.
+    pub async fn share(&self, request: VolumeRequest, content: PathBuf) -> Result<VolumeView> {
+        self.check(&request)?;
+        let name = request.name.clone().ok_or_else(|| parameter("a shared volume needs a name"))?;
+        let _alone = self.inner.locks.alone(&name).await;
+        if self.known(&name).is_some() {
+            return Err(Error::Conflict(format!("create {name}: conflict: volume already exists")));
+        }
+        // The link comes first, so there is never an empty volume of this name.
+        let link = self.driver(LOCAL)?.path(&name);
+        let folder = link.parent().unwrap_or(&link);
+        let made = std::fs::create_dir(folder).and_then(|()| std::os::unix::fs::symlink(&content, &link));
+        made.and_then(|()| std::fs::File::open(folder)?.sync_all()).map_err(io("make the link", &link))?;
+        let record = self.ensure(name, request, false, None).await;
+        if record.is_err() {
+            crate::folders::remove_small(folder)?;
+        }
+        Ok(self.view(record?))
+    }
+
+    /// Moves the content of a shared volume into the engine's folder, in one step. Containers may be using it. A link is left in
+    /// its place. Can be repeated. Blocks.
+    pub fn gather(&self, name: &str, content: &Path) -> Result<Gathered> {
+        let own = self.driver(LOCAL)?.path(name);
+        if content.read_link().is_ok_and(|target| target == content) {
+            return Ok(Gathered::Here);
+        }
+        if !own.read_link().is_ok_and(|target| target == content) {
+            return Ok(Gathered::Unshared);
+        }
+        match renameat_with(CWD, content, CWD, &own, RenameFlags::EXCHANGE) {
+            Ok(()) => Ok(Gathered::Here),
+            // The content is a mount of its own, or its file system can't exchange names.
+            Err(Errno::XDEV | Errno::BUSY | Errno::INVAL) => Ok(Gathered::Elsewhere),
+            Err(errno) => Err(io("move", content)(errno.into())),
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! The API of a running Docker. Paths have no version, so Docker answers in its newest form.
+
+use super::folder::Folder;
+use super::swarm::{self, SwarmInfo};
+use super::{Container, Inventory, Volume};
+use crate::error::{Error, Result, failed};
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use gantry_model::nullable;
+use http::{Method, Response, StatusCode};
+use http_body_util::{BodyExt, Empty};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::io::AsyncRead;
+use tokio::net::UnixStream;
+
+/// How long Docker may take to describe or start something.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The client of one Docker.
+#[derive(Debug, Clone)]
+pub struct Api {
+    socket: PathBuf,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Info {
+    #[serde(rename = "ID")]
+    id: String,
+    server_version: String,
+    docker_root_dir: PathBuf,
+    driver: String,
+    #[serde(deserialize_with = "nullable")]
+    security_options: Vec<String>,
+    swarm: SwarmInfo,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Volumes {
+    #[serde(deserialize_with = "nullable")]
+    volumes: Vec<Volume>,
+}
+
+impl Api {
+    pub fn at(socket: &Path) -> Self {
+        Self { socket: socket.to_owned() }
+    }
+
+    /// Whether somebody listens, and answers.
+    pub async fn answers(&self) -> bool {
+        self.call(Method::GET, "/_ping", Duration::from_secs(5)).await.is_ok_and(|answer| answer.is_some())
+    }
+
+    /// What Docker tells of itself; `None` if nobody listens. `own` is the id of this daemon.
+    pub async fn inventory(&self, own: &str) -> Result<Option<Inventory>> {
+        if UnixStream::connect(&self.socket).await.is_err() {
+            return Ok(None);
+        }
+        let info: Info = self.get("/info").await?;
+        let folder = Folder::at(&info.docker_root_dir);
+        if info.id == own || !folder.is_dockers() {
+            let (socket, root) = (self.socket.display(), folder.root.display());
+            return Err(Error::Refused(match info.id == own {
+                true => format!("Gantry itself answers at {socket}: name Docker's socket with --from"),
+                false => {
+                    format!("the daemon at {socket} keeps its data in {root}, where Gantry sees no Docker")
+                }
+            }));
+        }
+        let shifts = |option: &String| option.contains("name=userns") || option.contains("name=rootless");
+        let mut docker = Inventory {
+            version: Some(info.server_version),
+            folder,
+            driver: info.driver,
+            networks: self.get("/networks").await?,
+            volumes: self.get::<Volumes>("/volumes").await?.volumes,
+            shifts_users: info.security_options.iter().any(shifts),
+            ..Inventory::default()
+        };
+        docker.networks.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+        docker.volumes.sort_by(|a, b| a.name.cmp(&b.name));
+        self.read_containers(&mut docker).await?;
+        swarm::read(self, info.swarm, &mut docker).await?;
+        Ok(Some(docker))
+    }
+
+    async fn read_containers(&self, docker: &mut Inventory) -> Result<()> {
+        for listed in self.get::<Vec<Value>>("/containers/json?all=1").await? {
+            let id = listed["Id"].as_str().unwrap_or_default();
+            let Some(found) = self.find::<Value>(&format!("/containers/{id}/json")).await? else { continue };
+            match Container::deserialize(&found) {
+                Ok(mut container) => {
+                    docker.folder.add_mac_addresses(&mut container);
+                    docker.containers.push(container);
+                }
+                Err(error) => {
+                    let name = found["Name"].as_str().unwrap_or(id).trim_start_matches('/');
+                    docker.unreadable.push((name.to_owned(), error.to_string()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a document that must exist.
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        self.find(path).await?.ok_or_else(|| failed(format!("ask Docker for {path}"))("not found"))
+    }
+
+    /// Reads a document; `None` if Docker does not have it.
+    pub async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>> {
+        let body = self.call(Method::GET, path, PATIENCE).await?;
+        let read = body.map(|body| serde_json::from_slice(&body)).transpose();
+        read.map_err(failed(format!("read Docker's answer to {path}")))
+    }
+
+    /// Tells Docker to `start`, `stop` or `pause` a container. One that is so already, or is gone, is no error.
+    pub async fn tell(&self, container: &str, act: &str, patience: Duration) -> Result<()> {
+        self.call(Method::POST, &format!("/containers/{container}/{act}"), patience).await.map(drop)
+    }
+
+    /// The archive of an image, as `docker save` writes it.
+    pub async fn save(&self, image: &str) -> Result<impl AsyncRead + Send + Unpin + 'static + use<>> {
+        let act = format!("get image {image} from Docker");
+        let answer = self.send(Method::GET, &format!("/images/{image}/get")).await.map_err(failed(&act))?;
+        let body = answer.ok_or_else(|| failed(&act)("not found"))?.into_body();
+        Ok(tokio_util::io::StreamReader::new(body.into_data_stream().map_err(io::Error::other)))
+    }
+
+    async fn call(&self, method: Method, path: &str, patience: Duration) -> Result<Option<Bytes>> {
+        let act = format!("ask Docker at {} to {method} {path}", self.socket.display());
+        let whole = async {
+            let Some(answer) = self.send(method, path).await? else { return Ok(None) };
+            answer.into_body().collect().await.map(|body| Some(body.to_bytes())).map_err(io::Error::other)
+        };
+        let late = |_| io::Error::other(format!("no answer within {} s", patience.as_secs()));
+        tokio::time::timeout(patience, whole).await.map_err(late).flatten().map_err(failed(act))
+    }
+
+    /// The answer if it is a success; `None` for "not found".
+    async fn send(&self, method: Method, path: &str) -> io::Result<Option<Response<Incoming>>> {
+        let stream = TokioIo::new(UnixStream::connect(&self.socket).await?);
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;
+        tokio::spawn(connection);
+        let request = http::Request::builder().method(method).uri(path).header(http::header::HOST, "docker");
+        let request = request.body(Empty::<Bytes>::new()).map_err(io::Error::other)?;
+        let answer = sender.send_request(request).await.map_err(io::Error::other)?;
+        match answer.status() {
+            StatusCode::NOT_FOUND => Ok(None),
+            status if status.is_success() || status == StatusCode::NOT_MODIFIED => Ok(Some(answer)),
+            status => {
+                let body = answer.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
+                let told: Value = serde_json::from_slice(&body).unwrap_or_default();
+                Err(io::Error::other(
+                    told["message"].as_str().map_or_else(|| status.to_string(), str::to_owned),
+                ))
+            }
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! Docker's daemon: how it is stopped, kept from starting, and started again.
+//!
+//! Both engines must never run the same container, because they would write to the same volume. So a latch keeps dockerd from
+//! starting, whoever asks for it: a file stands where it needs an empty folder, and it gives up before it looks at a container.
+//! Where systemd runs Docker, its units also get a condition, so that they rest and do not fail.
+
+use super::api::Api;
+use super::folder::Folder;
+use crate::error::{Error, Result, blocking, failed, on};
+use crate::files;
+use gantry_linux::process;
+use serde::{Deserialize, Serialize};
+use std::ffi::OsString;
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// Docker's folder for plug-ins that are being installed.
+const LATCH: &str = "plugins/tmp";
+const LATCH_TEXT: &str = "Gantry runs this Docker's containers, and this file keeps Docker from starting.\n\
+    `gantry migrate --back` gives them back.\n";
+const UNIT: &str = "docker.service";
+/// How long the daemon may take to end or to answer.
+const PATIENCE: Duration = Duration::from_secs(180);
+const LOOK: Duration = Duration::from_millis(50);
+/// So many times the daemon is started if it ends at once.
+const STARTS: usize = 3;
+
+/// The daemon of one Docker.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Daemon {
+    /// Where its clients look for it.
+    pub socket: Option<PathBuf>,
+    /// Its process when the migration began; `None` if it was stopped.
+    process: Option<Process>,
+    /// Its units, if systemd runs it: the sockets, then the service.
+    units: Vec<String>,
+    /// Running units that systemd would stop together with it.
+    #[serde(skip)]
+    pub dependents: Vec<String>,
+}
+
+/// A process, with all that is needed to start one like it.
+#[derive(Clone, Serialize, Deserialize)]
+struct Process {
+    pid: i32,
+    started: Option<u64>,
+    program: PathBuf,
+    arguments: Vec<OsString>,
+    environment: Vec<OsString>,
+    folder: PathBuf,
+    log: Option<PathBuf>,
+}
+
+impl Daemon {
+    /// Finds the daemon of a folder. A stopped one has units only if the folder is the system's. Blocks.
+    pub fn find(folder: &Folder, socket: Option<PathBuf>, runs: bool, is_usual: bool) -> Result<Self> {
+        let unseen = || {
+            Error::Refused(format!(
+                "Docker answers, but no process here has {} open",
+                folder.lock().display()
+            ))
+        };
+        let process = runs.then(|| Process::holding(&folder.lock()).ok_or_else(unseen)).transpose()?;
+        let service = match &process {
+            _ if !Path::new("/run/systemd/system").exists() => None,
+            Some(process) => process.unit(),
+            None => {
+                Some(UNIT.to_owned()).filter(|unit| is_usual && property(unit, "LoadState") == ["loaded"])
+            }
+        };
+        let Some(service) = service else { return Ok(Self { socket, process, ..Self::default() }) };
+        let mut units = property(&service, "TriggeredBy");
+        units.push(service);
+        let mut dependents: Vec<String> =
+            units.iter().flat_map(|unit| property(unit, "RequiredBy,BoundBy,ConsistsOf")).collect();
+        dependents.retain(|unit| !units.contains(unit) && property(unit, "ActiveState") == ["active"]);
+        Ok(Self { socket, process, units, dependents })
+    }
+
+    pub fn was_running(&self) -> bool {
+        self.process.is_some()
+    }
+
+    /// Keeps the daemon from starting. One that runs goes on. Blocks.
+    pub fn latch(&self, folder: &Folder) -> Result<()> {
+        for path in self.units.iter().map(|unit| drop_in(unit)) {
+            let text = format!(
+                "# Gantry has taken over from Docker. Without this file, Docker starts again.\n[Unit]\nConditionPathExists=!{}\n",
+                path.display()
+            );
+            std::fs::create_dir_all(path.parent().unwrap_or(&path))
+                .map_err(on("make the folder of", &path))?;
+            files::replace(&path, text.as_bytes())?;
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644))
+                .map_err(on("open to all", &path))?;
+        }
+        self.tell_systemd(&["daemon-reload"], &[])?;
+        let latch = folder.root.join(LATCH);
+        files::remove(&latch)?;
+        std::fs::create_dir_all(latch.parent().unwrap_or(&latch))
+            .map_err(on("make the folder of", &latch))?;
+        files::replace(&latch, LATCH_TEXT.as_bytes())
+    }
+
+    /// Lets the daemon start again, also by systemd. Blocks.
+    pub fn release(&self, folder: &Folder) -> Result<()> {
+        unlatch(folder)?;
+        for path in self.units.iter().map(|unit| drop_in(unit)) {
+            files::remove(&path)?;
+            // The folder stays if it has other files.
+            let _kept = std::fs::remove_dir(path.parent().unwrap_or(&path));
+        }
+        self.tell_systemd(&["daemon-reload"], &[])
+    }
+
+    /// Stops the daemon, and waits until it has ended. Blocks.
+    pub fn stop(&self, folder: &Folder) -> Result<()> {
+        self.tell_systemd(&["stop"], &self.units)?;
+        if let Some(running) = &self.process
+            && let Ok(handle) = process::pidfd(running.pid)
+            && running.is_alive()
+        {
+            let act = format!("stop Docker's process {}", running.pid);
+            process::signal(handle.as_fd(), gantry_linux::signal::TERM).map_err(failed(act))?;
+        }
+        let begun = Instant::now();
+        while self.is_busy(folder) {
+            if begun.elapsed() > PATIENCE {
+                return Err(failed("stop Docker")(format!("it still runs after {} s", PATIENCE.as_secs())));
+            }
+            std::thread::sleep(LOOK);
+        }
+        Ok(())
+    }
+
+    /// Starts the daemon as it was started before, and waits until it answers.
+    pub async fn start(&self, folder: &Folder, api: &Api) -> Result<()> {
+        let Some(process) = &self.process else { return Ok(()) };
+        let this = self.clone();
+        blocking(move || this.tell_systemd(&["start"], &this.units)).await?;
+        let (begun, mut starts) = (Instant::now(), Vec::<std::thread::JoinHandle<_>>::new());
+        while !api.answers().await {
+            let is_gone = self.units.is_empty()
+                && !self.is_busy(folder)
+                && starts.iter().all(|start| start.is_finished());
+            if begun.elapsed() > PATIENCE || is_gone && starts.len() == STARTS {
+                let log = process
+                    .log
+                    .as_ref()
+                    .map_or_else(|| "its log".to_owned(), |log| log.display().to_string());
+                return Err(failed("start Docker")(format!("it does not answer; {log} may say why")));
+            }
+            if is_gone {
+                let mut child = process.start().map_err(on("start", &process.program))?;
+                starts.push(std::thread::spawn(move || child.wait()));
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+        Ok(())
+    }
+
+    fn is_busy(&self, folder: &Folder) -> bool {
+        folder.is_in_use() || self.process.as_ref().is_some_and(Process::is_alive)
+    }
+
+    fn tell_systemd(&self, words: &[&str], units: &[String]) -> Result<()> {
+        if self.units.is_empty() {
+            return Ok(());
+        }
+        systemctl(&words.iter().copied().chain(units.iter().map(String::as_str)).collect::<Vec<_>>())
+            .map(drop)
+    }
+}
+
+/// Removes the latch. Docker makes its folder anew.
+pub fn unlatch(folder: &Folder) -> Result<()> {
+    let latch = folder.root.join(LATCH);
+    if latch.is_file() { files::remove(&latch) } else { Ok(()) }
+}
+
+fn drop_in(unit: &str) -> PathBuf {
+    format!("/etc/systemd/system/{unit}.d/gantry.conf").into()
+}
+
+fn systemctl(words: &[&str]) -> Result<String> {
+    let act = format!("run systemctl {}", words.join(" "));
+    let output =
+        process::output_within(Command::new("systemctl").args(words), PATIENCE).map_err(failed(&act))?;
+    if !output.status.success() {
+        return Err(failed(act)(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// The words of a unit's properties.
+fn property(unit: &str, names: &str) -> Vec<String> {
+    let told = systemctl(&["show", "--value", "--property", names, "--", unit]).unwrap_or_default();
+    told.split_whitespace().map(str::to_owned).collect()
+}
+
+impl Process {
+    /// The other process that has this file open.
+    fn holding(file: &Path) -> Option<Self> {
+        let identity = |path: &Path| rustix::fs::stat(path).ok().map(|stat| (stat.st_dev, stat.st_ino));
+        let wanted = identity(file)?;
+        // A Docker in a container may have a file of the same name.
+        let is_it =
+            |fd: &PathBuf| fd.read_link().is_ok_and(|path| path == file) && identity(fd) == Some(wanted);
+        let all = files::list(Path::new("/proc")).ok()?.into_iter();
+        let mut all = all.filter_map(|folder| Some((files::name(&folder).parse::<i32>().ok()?, folder)));
+        let (pid, folder) = all.find(|(pid, folder)| {
+            pid.unsigned_abs() != std::process::id()
+                && files::list(&folder.join("fd")).is_ok_and(|open| open.iter().any(is_it))
+        })?;
+        let words = |name: &str| {
+            let text = std::fs::read(folder.join(name)).unwrap_or_default();
+            let words = text.strip_suffix(b"\0").unwrap_or(&text).split(|byte| *byte == 0);
+            words.map(|word| OsString::from_vec(word.to_vec())).collect::<Vec<_>>()
+        };
+        let program = folder.join("exe").read_link().ok()?;
+        // The package was upgraded while the process ran.
+        let replaced = program.to_str().and_then(|path| path.strip_suffix(" (deleted)")).map(PathBuf::from);
+        Some(Self {
+            pid,
+            started: process::start_time(pid),
+            program: replaced.unwrap_or(program),
+            arguments: words("cmdline").into_iter().skip(1).collect(),
+            environment: words("environ"),
+            folder: folder.join("cwd").read_link().ok()?,
+            log: folder.join("fd/2").read_link().ok().filter(|log| log.is_file()),
+        })
+    }
+
+    /// One that has ended and waits for its parent has no program any more.
+    fn is_alive(&self) -> bool {
+        process::start_time(self.pid) == self.started
+            && std::fs::read_link(format!("/proc/{}/exe", self.pid)).is_ok()
+    }
+
+    /// The service whose main process this is. A daemon that somebody started by hand may be in the cgroup of any service.
+    fn unit(&self) -> Option<String> {
+        let cgroups = std::fs::read_to_string(format!("/proc/{}/cgroup", self.pid)).ok()?;
+        let mut units =
+            cgroups.lines().filter_map(|line| line.rsplit('/').find(|part| part.ends_with(".service")));
+        units.find(|unit| property(unit, "MainPID") == [self.pid.to_string()]).map(str::to_owned)
+    }
+
+    fn start(&self) -> std::io::Result<std::process::Child> {
+        let log = || match &self.log {
+            Some(log) => File::options().append(true).create(true).open(log).map(Stdio::from),
+            None => Ok(Stdio::null()),
+        };
+        let variables = self.environment.iter().filter_map(|pair| pair.to_str()?.split_once('='));
+        let mut command = Command::new(&self.program);
+        command.args(&self.arguments).env_clear().envs(variables).current_dir(&self.folder).process_group(0);
+        process::with_fresh_signals(&mut command).stdin(Stdio::null()).stdout(log()?).stderr(log()?).spawn()
+    }
+}

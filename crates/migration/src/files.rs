@@ -1,0 +1,68 @@
+//! Files and folders, with errors that name them.
+
+use crate::error::{Result, on};
+use serde::de::DeserializeOwned;
+use std::fs::File;
+use std::io::{ErrorKind, Write};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+
+pub fn read(path: &Path) -> Result<Vec<u8>> {
+    std::fs::read(path).map_err(on("read", path))
+}
+
+/// The one line that a file holds.
+pub fn line(path: &Path) -> Result<String> {
+    Ok(String::from_utf8_lossy(&read(path)?).trim().to_owned())
+}
+
+pub fn json<T: DeserializeOwned>(path: &Path) -> Result<T> {
+    serde_json::from_slice(&read(path)?).map_err(on("read", path))
+}
+
+/// What a folder holds, sorted. A folder that is missing holds nothing.
+pub fn list(folder: &Path) -> Result<Vec<PathBuf>> {
+    let entries = match std::fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        other => other.map_err(on("list", folder))?,
+    };
+    let paths = entries.map(|entry| entry.map(|entry| entry.path()));
+    let mut paths: Vec<PathBuf> = paths.collect::<Result<_, _>>().map_err(on("list", folder))?;
+    paths.sort();
+    Ok(paths)
+}
+
+/// The last part of a path.
+pub fn name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// Replaces a file in one step, durably. Only its owner can read it.
+pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
+    let folder = path.parent().unwrap_or(path);
+    let write = || {
+        let mut draft = tempfile::NamedTempFile::new_in(folder)?;
+        draft.write_all(content)?;
+        draft.as_file().sync_all()?;
+        draft.persist(path)?;
+        File::open(folder)?.sync_all()
+    };
+    write().map_err(on("write", path))
+}
+
+/// Writes everything to the disk that was written to a folder's file system.
+pub fn sync(folder: &Path) -> Result<()> {
+    let open = File::open(folder).map_err(on("open", folder))?;
+    rustix::fs::syncfs(open).map_err(on("sync", folder))
+}
+
+/// Removes a file or a tree, if it exists. Links are not followed, and mounts are not entered.
+pub fn remove(path: &Path) -> Result<()> {
+    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
+    let parent = match File::open(parent) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        other => other.map_err(on("open", parent))?,
+    };
+    let removed = gantry_linux::root::remove_tree_at(parent.as_fd(), name);
+    removed.and_then(|()| parent.sync_all()).map_err(on("remove", path))
+}

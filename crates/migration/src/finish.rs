@@ -1,0 +1,74 @@
+//! The end of a migration: the volumes move into Gantry's folder, and Docker's copies of the rest are removed.
+//!
+//! The content of a volume is never removed here. Containers go on, because a mount follows the folder that is moved.
+
+use crate::docker::daemon;
+use crate::error::{Error, Result, failed};
+use crate::journal::Journal;
+use crate::{Node, Reports, files};
+use gantry_api::migration::Phase;
+use gantry_engine::Gathered;
+use std::path::Path;
+
+/// The folders of Docker that hold images, layers, the build cache and networks.
+const STORES: [&str; 8] =
+    ["image", "overlay2", "fuse-overlayfs", "vfs", "rootfs", "containerd", "buildkit", "network"];
+
+/// Blocks.
+pub fn run(node: &Node, mut journal: Journal, reports: &Reports) -> Result<()> {
+    let root = journal.docker.root.clone();
+    if journal.docker.is_in_use() {
+        return Err(Error::Refused(format!("a Docker runs in {} again: stop it first", root.display())));
+    }
+    journal.enter(Phase::Finishing, &node.folder)?;
+    // Without its containers and its swarm, Docker is harmless, whatever happens next.
+    journal.containers.iter().try_for_each(|id| files::remove(&journal.docker.container(id)))?;
+    if journal.cluster.is_some() && !journal.leaves_some {
+        files::remove(&root.join("swarm"))?;
+    }
+    let mut staying = Vec::new();
+    for name in &journal.volumes {
+        let content = journal.docker.volume(name);
+        match node.engine.volumes.gather(name, &content).map_err(failed(format!("move volume {name}")))? {
+            Gathered::Here => files::remove(content.parent().unwrap_or(&content))?,
+            Gathered::Elsewhere => staying.push(name.as_str()),
+            Gathered::Unshared if files::list(&content)?.is_empty() => {}
+            Gathered::Unshared => reports
+                .say(format!("Gantry no longer uses {}. It stays until you remove it.", content.display())),
+        }
+    }
+    if !staying.is_empty() {
+        let (names, root) = (staying.join(", "), root.display());
+        reports
+            .say(format!("These volumes stay in {root}/volumes, which is on another file system: {names}."));
+        reports.say(format!(
+            "Gantry uses them there. Keep that folder: purging Docker's package may remove {root}."
+        ));
+    }
+    if journal.leaves_some || has_containers(&root)? {
+        reports.say(format!(
+            "Docker keeps its images in {}, because something was left with it.",
+            root.display()
+        ));
+    } else {
+        STORES.iter().chain(&["containers"]).try_for_each(|store| files::remove(&root.join(store)))?;
+        reports
+            .say(format!("Docker's images, containers and build cache in {} are removed.", root.display()));
+    }
+    // A swarm that is still there would start its tasks, on volumes that are gone.
+    if journal.cluster.is_none() || !root.join("swarm").exists() {
+        daemon::unlatch(&journal.docker)?;
+    }
+    journal.enter(Phase::Finished, &node.folder)?;
+    reports.say("The migration is finished.");
+    Ok(())
+}
+
+/// Whether Docker has containers outside services, such as one that came in the last moment.
+fn has_containers(root: &Path) -> Result<bool> {
+    let is_task = |folder: &Path| {
+        files::json::<serde_json::Value>(&folder.join("config.v2.json"))
+            .is_ok_and(|filed| filed["Managed"] == true)
+    };
+    Ok(files::list(&root.join("containers"))?.iter().any(|folder| !is_task(folder)))
+}

@@ -1,0 +1,120 @@
+//! Copies Docker's images into Gantry's store. Each goes as an archive that lacks the layers which the store has.
+
+use crate::docker::Inventory;
+use crate::docker::store::{Content, Image};
+use crate::error::{Error, Result, blocking, failed};
+use crate::{Node, Reports};
+use gantry_api::progress::JsonMessage;
+use gantry_images::Store;
+use gantry_model::digest::Digest;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+use tokio_util::io::SyncIoBridge;
+
+/// Progress is told after so many bytes.
+const STEP: u64 = 8 << 20;
+
+/// Gives Gantry these images, with their names. Returns whether one was missing.
+pub async fn copy(node: &Node, docker: &Inventory, images: &[Image], reports: &Reports) -> Result<bool> {
+    let mut was_missing = false;
+    for image in images {
+        let (store, own, told) = (Arc::clone(&node.images), image.clone(), reports.clone());
+        let act = format!("copy image {}", image.title());
+        if store.image(&image.id).is_err() {
+            was_missing = true;
+            reports.send(JsonMessage::about(image.title(), "Copying"));
+            match docker.api().filter(|_| image.is_hidden()) {
+                Some(api) => {
+                    let archive = SyncIoBridge::new(api.save(&image.docker_id).await?);
+                    blocking(move || store.load(archive, None).map(drop).map_err(failed("load it"))).await
+                }
+                None => blocking(move || load(&store, &own, &told)).await,
+            }
+            .map_err(failed(&act))?;
+            reports.send(JsonMessage::about(image.title(), "Copied"));
+        }
+        let (store, own) = (Arc::clone(&node.images), image.clone());
+        blocking(move || store.name_as(&own.id, &own.names).map_err(failed(act))).await?;
+    }
+    Ok(was_missing)
+}
+
+fn load(store: &Arc<Store>, image: &Image, reports: &Reports) -> Result<()> {
+    // An image keeps its manifest, and with it its digest, only if all its blobs come along.
+    let known = if image.manifest.is_some() { BTreeSet::new() } else { store.known_chains() };
+    let (reader, writer) = io::pipe().map_err(failed("make a pipe"))?;
+    std::thread::scope(|scope| {
+        let written =
+            scope.spawn(|| write(image, &known, io::BufWriter::with_capacity(256 << 10, writer), reports));
+        let loaded = store.load(reader, None).map(drop).map_err(failed("load it"));
+        let is_cut = |error: &Error| gantry_model::error::chain(error).ends_with("roken pipe");
+        match written.join().unwrap_or_else(|_| Err(failed("write its archive")("the thread ended"))) {
+            // If the store gives up, the writer learns only that.
+            Err(error) if !is_cut(&error) => Err(error),
+            _ => loaded,
+        }
+    })
+}
+
+/// Writes an image in the form of `docker save`.
+fn write(image: &Image, known: &BTreeSet<Digest>, to: impl Write, reports: &Reports) -> Result<()> {
+    let mut archive = tar::Builder::new(to);
+    let mut add = |name: &str, size: u64, content: &mut dyn Read| {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(size);
+        archive.append_data(&mut header, name, content).map_err(failed(format!("read {name}")))
+    };
+    let name = |chain: &Digest| format!("layer-{}", chain.hex());
+    let missing = || image.layers.iter().filter(|layer| !known.contains(&layer.chain));
+    let mut progress =
+        Progress { reports, title: image.title(), done: 0, total: missing().map(|layer| layer.size).sum() };
+    for layer in missing() {
+        let (size, content) = layer.content.open()?;
+        add(&name(&layer.chain), size, &mut Counted { content, progress: &mut progress })?;
+    }
+    let manifest = image.manifest.iter().map(|(_, path)| ("manifest", path));
+    for (name, path) in manifest.chain([("config", &image.config)]) {
+        let (size, mut content) = Content::Blob(path.clone()).open()?;
+        add(name, size, &mut content)?;
+    }
+    let layers: Vec<String> = image.layers.iter().map(|layer| name(&layer.chain)).collect();
+    let index = image
+        .manifest
+        .iter()
+        .map(|(manifest, _)| ("index.json", json!({ "schemaVersion": 2, "manifests": [manifest] })));
+    for (name, document) in
+        index.chain([("manifest.json", json!([{ "Config": "config", "Layers": layers }]))])
+    {
+        let text = document.to_string();
+        add(name, text.len() as u64, &mut text.as_bytes())?;
+    }
+    archive.into_inner().and_then(|mut to| to.flush()).map_err(failed("write its archive"))
+}
+
+struct Progress<'r> {
+    reports: &'r Reports,
+    title: String,
+    done: u64,
+    total: u64,
+}
+
+/// A layer that tells how much of it was read.
+struct Counted<'p, 'r> {
+    content: Box<dyn Read>,
+    progress: &'p mut Progress<'r>,
+}
+
+impl Read for Counted<'_, '_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let (count, progress) = (self.content.read(buffer)?, &mut *self.progress);
+        let before = progress.done / STEP;
+        progress.done += count as u64;
+        if progress.done / STEP > before {
+            let (done, total) = (progress.done.min(progress.total), Some(progress.total));
+            progress.reports.send(JsonMessage::count(&progress.title, "Copying", done, total));
+        }
+        Ok(count)
+    }
+}

@@ -1,0 +1,173 @@
+//! The journal of a migration: its phase, and all that was or is about to be changed.
+//!
+//! It is written whole before the first change. So whoever undoes it need not know how far the switch came.
+
+use crate::docker::Inventory;
+use crate::docker::daemon::Daemon;
+use crate::docker::folder::Folder;
+use crate::error::{Error, Result, on};
+use crate::files;
+use crate::plan::Work;
+use gantry_api::migration::{Phase, Status};
+use gantry_model::container::ContainerStatus;
+use gantry_model::network::IpamConfig;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+
+const FILE: &str = "migration.json";
+const FORMAT: u32 = 1;
+
+/// The file. It holds the environment of Docker's daemon, so only root reads it.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Journal {
+    format: u32,
+    pub phase: Phase,
+    since: Timestamp,
+    pub docker: Folder,
+    pub daemon: Daemon,
+    /// The containers that ran under Docker, taken or not, in the order in which they start again.
+    pub ran: Vec<Ran>,
+    /// Ids.
+    pub containers: Vec<String>,
+    /// Ids.
+    pub networks: Vec<String>,
+    pub volumes: Vec<String>,
+    /// The earlier subnets of the default network, if it gets Docker's.
+    pub bridge: Option<Vec<IpamConfig>>,
+    pub cluster: Option<Cluster>,
+    /// Whether something stays with Docker.
+    pub leaves_some: bool,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Ran {
+    pub id: String,
+    pub name: String,
+    pub status: ContainerStatus,
+    /// Seconds that it may take to end; `None`: Docker's default.
+    pub stop_timeout: Option<i64>,
+    /// Whether it ignores its stop signal.
+    pub is_deaf: bool,
+}
+
+/// What is made in Gantry's cluster, by name.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Cluster {
+    /// Whether the migration founds it.
+    pub is_new: bool,
+    pub services: Vec<String>,
+    pub networks: Vec<String>,
+    pub secrets: Vec<String>,
+    pub configs: Vec<String>,
+}
+
+impl Journal {
+    /// The journal of a switch that begins now. `bridge` has the present subnets of the default network.
+    pub fn of(docker: &Inventory, work: &Work, bridge: Vec<IpamConfig>) -> Self {
+        let containers: Vec<String> =
+            work.containers.iter().map(|moved| moved.request.id.to_string()).collect();
+        let mut ran: Vec<_> =
+            docker.containers.iter().filter(|container| container.is_up() && !container.is_task()).collect();
+        ran.sort_by_key(|container| {
+            containers.iter().position(|id| *id == container.id).unwrap_or(usize::MAX)
+        });
+        let ran = ran.into_iter().map(|container| Ran {
+            id: container.id.clone(),
+            name: container.name().to_owned(),
+            status: container.state.status,
+            stop_timeout: container.config.stop_timeout,
+            is_deaf: container.state.is_deaf,
+        });
+        let cluster = work.swarm.as_ref().map(|swarm| Cluster {
+            is_new: swarm.init.is_some(),
+            services: swarm.services.iter().map(|(spec, _)| spec.name.clone()).collect(),
+            networks: swarm.networks.iter().map(|spec| spec.name.clone()).collect(),
+            secrets: swarm.secrets.iter().map(|spec| spec.name.clone()).collect(),
+            configs: swarm.configs.iter().map(|spec| spec.name.clone()).collect(),
+        });
+        Self {
+            format: FORMAT,
+            phase: Phase::Switching,
+            since: Timestamp::now(),
+            docker: docker.folder.clone(),
+            daemon: docker.daemon.clone(),
+            ran: ran.collect(),
+            containers,
+            networks: work.networks.iter().map(|network| network.id.clone()).collect(),
+            volumes: work.volumes.iter().map(|volume| volume.name.clone()).collect(),
+            bridge: work.bridge.is_some().then_some(bridge),
+            cluster,
+            leaves_some: work.leaves_some,
+        }
+    }
+
+    /// The journal in Gantry's data folder, if there is one.
+    pub fn read(folder: &Path) -> Result<Option<Self>> {
+        let path = folder.join(FILE);
+        if !path.exists() {
+            return Ok(None);
+        }
+        let value: serde_json::Value = files::json(&path)?;
+        if value["format"] != FORMAT {
+            return Err(Error::Refused(format!("{} was written by a newer Gantry", path.display())));
+        }
+        Self::deserialize(value).map(Some).map_err(on("read", &path))
+    }
+
+    /// Enters a phase, durably.
+    pub fn enter(&mut self, phase: Phase, folder: &Path) -> Result<()> {
+        (self.phase, self.since) = (phase, Timestamp::now());
+        let path = folder.join(FILE);
+        files::replace(&path, &serde_json::to_vec(self).map_err(on("write", &path))?)
+    }
+
+    pub fn remove(folder: &Path) -> Result<()> {
+        files::remove(&folder.join(FILE))
+    }
+
+    pub fn status(&self) -> Status {
+        Status {
+            phase: self.phase,
+            since: self.since,
+            data_root: self.docker.root.clone(),
+            containers: self.containers.len(),
+            volumes: self.volumes.len(),
+            services: self.cluster.as_ref().map_or(0, |cluster| cluster.services.len()),
+        }
+    }
+
+    /// Lets Docker's socket lead to Gantry's, unless somebody listens there.
+    pub fn link_socket(&self, own: Option<&Path>) -> Result<()> {
+        let (Some(theirs), Some(own)) = (&self.daemon.socket, own) else { return Ok(()) };
+        let place = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+        if place(theirs) == place(own)
+            || !theirs.is_symlink() && std::os::unix::net::UnixStream::connect(theirs).is_ok()
+        {
+            return Ok(());
+        }
+        self.unlink_socket()?;
+        // A socket that nobody listens on, or the empty folder that a container's mount has made in its place.
+        let _none = std::fs::remove_file(theirs).or_else(|_| std::fs::remove_dir(theirs));
+        std::os::unix::fs::symlink(own, theirs).map_err(on("make the link", theirs))
+    }
+
+    pub fn unlink_socket(&self) -> Result<()> {
+        self.link().map_or(Ok(()), |link| std::fs::remove_file(link).map_err(on("remove", link)))
+    }
+
+    fn link(&self) -> Option<&PathBuf> {
+        self.daemon.socket.as_ref().filter(|socket| socket.is_symlink())
+    }
+}
+
+/// Makes the link at Docker's socket again, if this node has taken over. It is gone after a restart of the machine, and containers
+/// that mount it start before the API is served. `folder` is the daemon's data folder, and `own` its socket.
+pub fn link_socket(folder: &Path, own: Option<&Path>) -> Result<()> {
+    match Journal::read(folder)? {
+        Some(journal) if !matches!(journal.phase, Phase::Switching | Phase::Returning) => {
+            journal.link_socket(own)
+        }
+        _ => Ok(()),
+    }
+}

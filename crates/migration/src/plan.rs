@@ -1,0 +1,291 @@
+//! The plan: what becomes of each of Docker's things, and what stands in the way. Deciding it is pure.
+
+mod containers;
+mod networks;
+mod swarm;
+#[cfg(test)]
+mod tests;
+
+pub use containers::Move;
+pub use swarm::SwarmWork;
+
+use crate::Node;
+use crate::docker::store::{Content, Image};
+use crate::docker::{Inventory, Volume};
+use crate::error::{Result, failed, on};
+use gantry_api::migration::{Item, Kind, Plan, Request};
+use gantry_cluster::LocalNodeState;
+use gantry_engine::EngineConfig;
+use gantry_model::container::NetworkMode;
+use gantry_model::digest::{Digest, ImageId};
+use gantry_model::network::{IpamConfig, Network};
+use gantry_planner::state::State;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The disk must have so much room left after the copies.
+const SPARE: u64 = 256 << 20;
+/// A compressed layer is kept, and unpacked, too. Together that is about so many times its size.
+const UNPACKED: u64 = 4;
+/// Keys of daemon.json that concern only Docker itself.
+const OWN_SETTINGS: [&str; 8] = [
+    "data-root",
+    "exec-root",
+    "pidfile",
+    "hosts",
+    "storage-driver",
+    "features",
+    "live-restore",
+    "containerd",
+];
+
+/// What Gantry has already.
+pub struct Here {
+    pub config: EngineConfig,
+    /// Names and ids.
+    pub containers: BTreeSet<String>,
+    pub volumes: BTreeSet<String>,
+    pub networks: Vec<Network>,
+    /// Whether a container runs in the default network.
+    pub uses_bridge: bool,
+    pub images: BTreeSet<ImageId>,
+    pub layers: BTreeSet<Digest>,
+    /// Free bytes in the data folder.
+    pub room: u64,
+    /// The data folder's file system.
+    pub device: u64,
+    pub cluster: Membership,
+}
+
+/// Gantry's part in a cluster.
+pub enum Membership {
+    Outside,
+    Manager(Arc<State>),
+    /// A worker, or a manager that does not work.
+    Other,
+}
+
+impl Here {
+    pub async fn of(node: &Node) -> Result<Self> {
+        let disk = rustix::fs::statvfs(&node.folder).map_err(on("measure", &node.folder))?;
+        let volumes = node.engine.volumes.list(&Default::default()).map_err(failed("list the volumes"))?;
+        let networks = node.networks.list();
+        let bridge = networks.iter().find(|network| network.spec.name == NetworkMode::BRIDGE);
+        let info = node.cluster.info();
+        Ok(Self {
+            config: node.engine.config().clone(),
+            containers: node
+                .engine
+                .containers
+                .list()
+                .into_iter()
+                .flat_map(|view| [view.id.to_string(), view.name])
+                .collect(),
+            volumes: volumes.into_iter().map(|volume| volume.name).collect(),
+            uses_bridge: bridge.is_some_and(|bridge| !node.networks.members(&bridge.id).is_empty()),
+            networks,
+            images: node.images.list().into_iter().map(|image| image.id).collect(),
+            layers: node.images.known_chains(),
+            room: disk.f_bavail.saturating_mul(disk.f_frsize),
+            device: rustix::fs::stat(&node.folder).map_err(on("look at", &node.folder))?.st_dev,
+            cluster: match node.cluster.state().await {
+                Ok(state) => Membership::Manager(state),
+                Err(_) if info.local_node_state == LocalNodeState::Inactive && !info.alone => {
+                    Membership::Outside
+                }
+                Err(_) => Membership::Other,
+            },
+        })
+    }
+}
+
+/// A plan, with what carries it out.
+#[derive(Default)]
+pub struct Work {
+    /// What the user reads.
+    pub plan: Plan,
+    pub images: Vec<Image>,
+    /// Local networks, the templates first.
+    pub networks: Vec<Network>,
+    /// The new subnets of the default network.
+    pub bridge: Option<Vec<IpamConfig>>,
+    pub volumes: Vec<Volume>,
+    /// In the order in which they are made and started.
+    pub containers: Vec<Move>,
+    pub swarm: Option<SwarmWork>,
+    /// Whether something stays with Docker.
+    pub leaves_some: bool,
+}
+
+/// A plan that is being made.
+struct Planner<'p> {
+    docker: &'p Inventory,
+    here: &'p Here,
+    request: &'p Request,
+    work: Work,
+    /// Names of `--skip` that have matched something.
+    skipped: BTreeSet<&'p str>,
+}
+
+/// Decides everything.
+pub fn make(docker: &Inventory, here: &Here, request: &Request) -> Work {
+    let mut planner = Planner { docker, here, request, work: Work::default(), skipped: BTreeSet::new() };
+    planner.work.plan.source = match &docker.version {
+        Some(version) => format!("Docker {version} in {} ({})", docker.folder.root.display(), docker.driver),
+        None => format!("the stopped Docker in {} ({})", docker.folder.root.display(), docker.driver),
+    };
+    planner.host();
+    planner.networks();
+    planner.volumes();
+    planner.swarm();
+    planner.containers();
+    planner.images();
+    planner.room();
+    for name in request.skip.iter().filter(|name| !planner.skipped.contains(name.as_str())) {
+        planner.work.plan.obstacles.push(format!("--skip {name}: Docker has nothing of this name"));
+    }
+    planner.work.plan.items.sort_by_key(|item| item.kind);
+    planner.work
+}
+
+impl Planner<'_> {
+    /// Lists a thing, and says whether it is taken. `verdict` is what becomes of it, or why it can't be taken.
+    fn list(&mut self, kind: Kind, name: &str, size: Option<u64>, verdict: Result<String, String>) -> bool {
+        let is_skipped = self.skips(name);
+        let is_taken = verdict.is_ok() && !is_skipped;
+        let action = match verdict {
+            _ if is_skipped => "stays with Docker".to_owned(),
+            Ok(action) => action,
+            Err(why) => {
+                self.work
+                    .plan
+                    .obstacles
+                    .push(format!("{kind} {name}: {why} (--skip {name} leaves it with Docker)"));
+                "can't be taken over".to_owned()
+            }
+        };
+        self.work.plan.items.push(Item { kind, name: name.to_owned(), size, action, away: None });
+        is_taken
+    }
+
+    fn skips(&mut self, name: &str) -> bool {
+        let skipped = self.request.skip.iter().find(|skipped| *skipped == name);
+        self.skipped.extend(skipped.map(String::as_str));
+        self.work.leaves_some |= skipped.is_some();
+        skipped.is_some()
+    }
+
+    /// Says how long the thing that was listed last is away.
+    fn away(&mut self, seconds: f64) {
+        if let Some(item) = self.work.plan.items.last_mut() {
+            item.away = Some(seconds.ceil() as u64);
+        }
+    }
+
+    fn note(&mut self, text: impl Into<String>) {
+        self.work.plan.notes.push(text.into());
+    }
+
+    fn obstacle(&mut self, text: impl Into<String>) {
+        self.work.plan.obstacles.push(text.into());
+    }
+
+    /// What concerns Docker as a whole.
+    fn host(&mut self) {
+        let docker = self.docker;
+        if docker.shifts_users {
+            self.obstacle("this Docker shifts the ids of users (userns-remap or rootless), so its files would have the wrong owners");
+        }
+        for unit in &docker.daemon.dependents {
+            self.obstacle(format!(
+                "systemd would stop {unit} together with Docker, and that may remove containers. Let it require gantry.service instead"
+            ));
+        }
+        for (name, why) in &docker.unreadable {
+            if !self.skips(name) {
+                self.obstacle(format!("{name} can't be read: {why} (--skip {name} leaves it with Docker)"));
+            }
+        }
+        let settings = docker.settings.iter().map(String::as_str).filter(|key| !OWN_SETTINGS.contains(key));
+        let settings = settings.collect::<Vec<_>>().join(", ");
+        if !settings.is_empty() {
+            self.note(format!("/etc/docker/daemon.json sets {settings}. Gantry follows its own file: copy what you need there first."));
+        }
+        self.work.plan.notes.extend(docker.firewall.iter().cloned());
+    }
+
+    fn volumes(&mut self) {
+        for volume in &self.docker.volumes {
+            let verdict = match volume {
+                _ if self.here.volumes.contains(&volume.name) => {
+                    Err("Gantry has a volume of this name".to_owned())
+                }
+                Volume { driver, .. } if driver != "local" => {
+                    Err(format!("Gantry lacks its driver {driver}"))
+                }
+                Volume { options, .. } if options.is_empty() => Ok("shared, not copied".to_owned()),
+                _ => Ok("mounted with the same options".to_owned()),
+            };
+            if self.list(Kind::Volume, &volume.name, volume.size, verdict) {
+                self.work.volumes.push(volume.clone());
+            }
+        }
+        if self.docker.device != self.here.device
+            && self.work.volumes.iter().any(|volume| volume.options.is_empty())
+        {
+            let root = self.docker.folder.root.display();
+            self.note(format!(
+                "Gantry's data folder is on another file system than {root}. So the volumes stay in {root}/volumes, also after --finish."
+            ));
+        }
+    }
+
+    /// Images with a name are taken, and those that containers use. Only missing layers count for their size.
+    fn images(&mut self) {
+        let used: BTreeSet<ImageId> = self.work.containers.iter().map(|moved| moved.image).collect();
+        let mut known = self.here.layers.clone();
+        for image in
+            self.docker.images.iter().filter(|image| !image.names.is_empty() || used.contains(&image.id))
+        {
+            let missing = image.layers.iter().filter(|layer| !known.contains(&layer.chain));
+            let size = missing.map(|layer| layer.size).sum();
+            let verdict = match self.here.images.contains(&image.id) {
+                true => Ok("here already".to_owned()),
+                false if image.is_hidden() && self.docker.version.is_none() => {
+                    Err(format!("only a running Docker can read layers of {}", self.docker.driver))
+                }
+                false => Ok("copied while Docker runs on".to_owned()),
+            };
+            if self.list(Kind::Image, &image.title(), Some(size), verdict) {
+                known.extend(image.layers.iter().map(|layer| layer.chain));
+                self.work.images.push(image.clone());
+            } else if used.contains(&image.id) && self.skips(&image.title()) {
+                self.obstacle(format!(
+                    "image {} can't stay with Docker, because a container needs it",
+                    image.title()
+                ));
+            }
+        }
+    }
+
+    fn room(&mut self) {
+        let mut known = self.here.layers.clone();
+        let layers =
+            self.work.images.iter().flat_map(|image| &image.layers).filter(|layer| known.insert(layer.chain));
+        let sizes: Vec<u64> = layers
+            .map(|layer| layer.size * if matches!(layer.content, Content::Blob(_)) { UNPACKED } else { 1 })
+            .collect();
+        let containers: u64 = self.work.containers.iter().map(|moved| moved.size).sum();
+        // A layer lies there twice while it is unpacked.
+        let needed = sizes.iter().sum::<u64>() + sizes.iter().max().unwrap_or(&0) + containers;
+        self.work.plan.needed = needed;
+        self.work.plan.room = self.here.room;
+        if needed + SPARE > self.here.room {
+            self.obstacle(format!(
+                "the copies need {} MB, and Gantry's disk has {} MB: remove images that you don't need, or --skip them",
+                (needed + SPARE) / 1_000_000,
+                self.here.room / 1_000_000
+            ));
+        }
+    }
+}

@@ -1,0 +1,376 @@
+//! What becomes of Docker's containers. They keep their ids, so whatever refers to one still does.
+
+use super::Planner;
+use crate::docker::Container;
+use gantry_api::config::{self, EndpointSettings};
+use gantry_api::migration::Kind;
+use gantry_engine::{Containers, ImportRequest, StateView};
+use gantry_model::container::{ContainerStatus, IpcMode, Log, NetworkMode, PidMode, ReadOnlyDepth, Spec};
+use gantry_model::digest::ImageId;
+use gantry_model::error::chain;
+use gantry_model::id::ContainerId;
+use jiff::Timestamp;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+const PROJECT: &str = "com.docker.compose.project";
+const SERVICE: &str = "com.docker.compose.service";
+/// `SERVICE:CONDITION:RESTART`, separated by commas.
+const DEPENDS_ON: &str = "com.docker.compose.depends_on";
+/// docker compose makes a container anew if this is not the id of its image.
+const IMAGE: &str = "com.docker.compose.image";
+
+/// Seconds from the first stop signal until Gantry can start a container: programs end, then Docker does.
+const STOPPING: f64 = 2.0;
+/// Seconds that a task has to end, unless it says otherwise.
+const GRACE: i64 = 10;
+/// Seconds to make and start one container.
+const STARTING: f64 = 0.1;
+/// Bytes that are copied in a second.
+const RATE: f64 = 100e6;
+/// Docker's defaults for health checks.
+const INTERVAL: Duration = Duration::from_secs(30);
+const RETRIES: u32 = 3;
+
+/// One container on its way.
+pub struct Move {
+    pub request: ImportRequest,
+    pub image: ImageId,
+    /// Its state under Docker, which it gets again.
+    pub status: ContainerStatus,
+    /// How long it may take to become healthy, if it was.
+    pub recovery: Option<Duration>,
+    /// The containers that must be healthy before it starts.
+    pub awaits: Vec<ContainerId>,
+    /// Bytes to copy.
+    pub size: u64,
+}
+
+impl Move {
+    pub fn starts(&self) -> bool {
+        matches!(
+            self.status,
+            ContainerStatus::Running | ContainerStatus::Paused | ContainerStatus::Restarting
+        )
+    }
+}
+
+impl<'p> Planner<'p> {
+    pub(super) fn containers(&mut self) {
+        let (mut clock, mut healthy_at) = (self.stopping(), BTreeMap::new());
+        for container in in_order(&self.docker.containers) {
+            let mut notes = Vec::new();
+            let moved = self.translate(container, &mut notes);
+            let verdict = moved.as_ref().map(|moved| action(container, moved)).map_err(String::clone);
+            let is_taken = self.list(Kind::Container, container.name(), Some(container.files.size), verdict);
+            let Some(moved) = moved.ok().filter(|_| is_taken) else { continue };
+            self.work
+                .plan
+                .notes
+                .extend(notes.iter().map(|note| format!("Container {}: {note}.", container.name())));
+            clock += STARTING + moved.size as f64 / RATE;
+            clock = moved.awaits.iter().filter_map(|id| healthy_at.get(id)).copied().fold(clock, f64::max);
+            healthy_at
+                .insert(moved.request.id.clone(), clock + first_check(&moved.request.spec).as_secs_f64());
+            if container.state.pid > 0 {
+                self.away(clock);
+            }
+            self.work.containers.push(moved);
+        }
+    }
+
+    /// Seconds until Docker has ended. It waits for tasks that ignore their stop signal. Other such containers are stopped before
+    /// anything is away.
+    pub(super) fn stopping(&self) -> f64 {
+        let deaf =
+            self.docker.containers.iter().filter(|container| container.is_task() && container.state.is_deaf);
+        STOPPING + deaf.map(|task| task.config.stop_timeout.unwrap_or(GRACE)).max().unwrap_or(0).max(0) as f64
+    }
+
+    /// A container as Gantry makes it, or why it can't.
+    fn translate(&self, container: &Container, notes: &mut Vec<String>) -> Result<Move, String> {
+        self.check_container(container)?;
+        let image = self.image_of(container)?;
+        let (config, host) = (container.config.clone(), container.host_config.clone());
+        let mut spec = config::spec(config, host, ReadOnlyDepth::All).map_err(|error| chain(&error))?;
+        if let Some(label) = spec.program.labels.get_mut(IMAGE).filter(|label| **label == container.image) {
+            *label = image.to_string();
+        }
+        self.refer_to_others(container, &mut spec)?;
+        self.adjust(container, &mut spec, notes);
+        let is_volume =
+            |mount: &&crate::docker::MountPoint| !mount.name.is_empty() && mount.r#type != "image";
+        let volumes = container
+            .mounts
+            .iter()
+            .filter(is_volume)
+            .map(|mount| (mount.destination.clone(), mount.name.clone()));
+        let mut request = ImportRequest {
+            id: ContainerId::parse(&container.id).map_err(|error| chain(&error))?,
+            name: container.name().to_owned(),
+            created: container.created,
+            image_id: image.to_string(),
+            spec,
+            networks: BTreeMap::new(),
+            addresses: BTreeMap::new(),
+            volumes: volumes.collect(),
+            state: state(container),
+            upper: container.files.upper.clone(),
+        };
+        if let Some(name) =
+            request.volumes.values().find(|name| !self.work.volumes.iter().any(|taken| taken.name == **name))
+        {
+            return Err(format!("its volume {name} is not taken over"));
+        }
+        self.place(container, &mut request)?;
+        Containers::check_import(&request, &self.here.config).map_err(|error| error.whole())?;
+        let was_healthy = container.state.health.as_ref().is_some_and(|health| health.status == "healthy");
+        let awaited =
+            dependencies(container, &self.docker.containers).filter(|(_, must_be_healthy)| *must_be_healthy);
+        Ok(Move {
+            image,
+            status: container.state.status,
+            recovery: recovery(&request.spec).filter(|_| was_healthy || self.docker.version.is_none()),
+            awaits: awaited.filter_map(|(other, _)| ContainerId::parse(&other.id).ok()).collect(),
+            size: container.files.size,
+            request,
+        })
+    }
+
+    fn check_container(&self, container: &Container) -> Result<(), String> {
+        let hindrances = [
+            (self.here.containers.contains(container.name()), "Gantry has a container of this name"),
+            (self.here.containers.contains(&container.id), "Gantry has a container with its id"),
+            (
+                container.host_config.auto_remove && container.state.pid > 0,
+                "it runs with --rm, so Docker removes it when it stops",
+            ),
+            (
+                matches!(container.state.status, ContainerStatus::Dead | ContainerStatus::Removing),
+                "Docker has begun to remove it",
+            ),
+            (
+                container.files.has_redirects,
+                "its files refer to those of its image (overlayfs's redirect_dir or metacopy): commit it, or make it anew",
+            ),
+        ];
+        hindrances.iter().find(|(is, _)| *is).map_or(Ok(()), |(_, why)| Err((*why).to_owned()))
+    }
+
+    fn image_of(&self, container: &Container) -> Result<ImageId, String> {
+        let all = || self.docker.images.iter().filter(|image| image.docker_id == container.image);
+        let manifest = container.image_manifest.as_ref().map(|manifest| manifest.digest);
+        let exact = all().find(|image| image.manifest.as_ref().map(|(own, _)| own.digest) == manifest);
+        let found =
+            exact.or_else(|| all().min_by_key(|image| image.names.is_empty()).filter(|_| manifest.is_none()));
+        found
+            .map(|image| image.id)
+            .ok_or_else(|| format!("Docker has lost its image {}", container.config.image))
+    }
+
+    /// Whether a container with this name or id comes before.
+    fn has_moved(&self, reference: &str) -> bool {
+        find(&self.docker.containers, reference).is_some_and(|other| {
+            self.work.containers.iter().any(|moved| moved.request.id.as_str() == other.id)
+        })
+    }
+
+    /// Makes sure that Gantry will have the containers which this one names.
+    fn refer_to_others(&self, container: &Container, spec: &mut Spec) -> Result<(), String> {
+        if spec.volumes_from.iter().any(|from| !self.has_moved(&from.container)) {
+            // The mounts outlive the container that they came from.
+            let mut host = container.host_config.clone();
+            let own = |place: &str| spec.mounts.iter().any(|mount| mount.destination == place);
+            host.binds.extend(container.mounts.iter().filter(|mount| !own(&mount.destination)).map(
+                |mount| {
+                    let source = if mount.name.is_empty() { &mount.source } else { &mount.name };
+                    format!("{source}:{}:{}", mount.destination, if mount.rw { "rw" } else { "ro" })
+                },
+            ));
+            host.volumes_from.clear();
+            let alone = config::spec(container.config.clone(), host, ReadOnlyDepth::All)
+                .map_err(|error| chain(&error))?;
+            (spec.mounts, spec.volumes_from, spec.written) =
+                (alone.mounts, alone.volumes_from, alone.written);
+        }
+        match needs(spec).find(|other| !self.has_moved(other)) {
+            Some(other) => Err(format!("it needs container {other}, which is not taken over")),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes what Docker has filled in and a client may not ask for, and what Gantry lacks but the container can do without.
+    fn adjust(&self, container: &Container, spec: &mut Spec, notes: &mut Vec<String>) {
+        let shares_network = matches!(spec.network, NetworkMode::Container(_));
+        if shares_network || spec.host_uts {
+            spec.hostname.clear();
+        }
+        if shares_network {
+            spec.program.exposed_ports.clear();
+        }
+        if !Containers::has_log_driver(&spec.log.driver) {
+            notes.push(format!("Gantry lacks the log driver {}, so it logs to a file", spec.log.driver));
+            spec.log = Log::default();
+        }
+        if container.files.upper.is_none() {
+            notes.push(format!(
+                "what it wrote outside volumes is not taken over, because {} keeps no folder of it",
+                self.docker.driver
+            ));
+        }
+        let mut binds = container.mounts.iter().filter(|mount| mount.r#type == "bind");
+        if let Some(bind) = binds.find(|bind| Path::new(&bind.source).starts_with(&self.docker.folder.root)) {
+            notes.push(format!(
+                "it mounts {}, which is Docker's: that gets no new data, and --finish removes it",
+                bind.source
+            ));
+        }
+    }
+
+    /// Gives the container its networks, with the addresses that it asked for and those that it has.
+    fn place(&self, container: &Container, request: &mut ImportRequest) -> Result<(), String> {
+        let name_of = |reference: &str| {
+            let is_it = |network: &&gantry_model::network::Network| network.spec.name == reference;
+            let all = || self.docker.networks.iter();
+            let found = all().find(is_it).or_else(|| all().find(|network| network.id.starts_with(reference)));
+            found.map_or_else(|| reference.to_owned(), |network| network.spec.name.clone())
+        };
+        let NetworkMode::Named(first) = &request.spec.network else { return Ok(()) };
+        let first = name_of(first);
+        for (reference, endpoint) in &container.network_settings.networks {
+            let name = name_of(reference);
+            let of_swarm =
+                self.work.swarm.iter().flat_map(|swarm| &swarm.networks).any(|spec| spec.name == name);
+            let is_local = self.work.networks.iter().any(|network| network.spec.name == name);
+            if !is_local && !of_swarm && !matches!(name.as_str(), "bridge" | "host" | "none") {
+                return Err(format!("its network {name} is not taken over"));
+            }
+            let given = &endpoint.settings;
+            let had = [&given.ip_address, &given.global_ipv6_address]
+                .into_iter()
+                .filter_map(|text| text.parse().ok());
+            request.addresses.insert(name.clone(), had.collect());
+            let asked =
+                EndpointSettings { mac_address: endpoint.desired_mac_address.clone(), ..given.clone() };
+            request.networks.insert(name, config::endpoint(asked).map_err(|error| chain(&error))?);
+        }
+        // It may have been disconnected from the network that it was made with.
+        let first = request.networks.get_key_value(&first).or(request.networks.first_key_value());
+        request.spec.network = first.map_or(NetworkMode::None, |(name, _)| NetworkMode::Named(name.clone()));
+        Ok(())
+    }
+}
+
+fn action(container: &Container, moved: &Move) -> String {
+    let action = match moved.status {
+        ContainerStatus::Paused => "started and paused",
+        _ if moved.starts() => "started",
+        _ => "stays stopped",
+    };
+    container
+        .label(PROJECT)
+        .map_or_else(|| action.to_owned(), |project| format!("{action} (Compose project {project})"))
+}
+
+/// The state of a container that does not run yet.
+fn state(container: &Container) -> StateView {
+    let moment = |time: Timestamp| Some(time).filter(|time| *time > Timestamp::UNIX_EPOCH);
+    let theirs = &container.state;
+    StateView {
+        status: if theirs.status == ContainerStatus::Created {
+            ContainerStatus::Created
+        } else {
+            ContainerStatus::Exited
+        },
+        exit_code: theirs.exit_code,
+        oom_killed: theirs.oom_killed,
+        started_at: moment(theirs.started_at),
+        finished_at: moment(theirs.finished_at),
+        ..StateView::default()
+    }
+}
+
+fn given(duration: Option<Duration>, default: Duration) -> Duration {
+    duration.filter(|duration| !duration.is_zero()).unwrap_or(default)
+}
+
+/// When a container is checked for the first time.
+fn first_check(spec: &Spec) -> Duration {
+    spec.program.health.as_ref().map_or(Duration::ZERO, |check| given(check.interval, INTERVAL))
+}
+
+/// After this time a container that is not healthy never will be.
+fn recovery(spec: &Spec) -> Option<Duration> {
+    let check = spec.program.health.as_ref()?;
+    let round = given(check.interval, INTERVAL) + given(check.timeout, INTERVAL);
+    Some(
+        check.start_period.unwrap_or_default()
+            + round.saturating_mul(check.retries.filter(|n| *n > 0).unwrap_or(RETRIES)),
+    )
+}
+
+fn find<'c>(all: &'c [Container], reference: &str) -> Option<&'c Container> {
+    all.iter()
+        .find(|other| other.name() == reference)
+        .or_else(|| all.iter().find(|other| other.id.starts_with(reference)))
+}
+
+/// The containers without which one can't be made.
+fn needs(spec: &Spec) -> impl Iterator<Item = &String> {
+    let network = if let NetworkMode::Container(other) = &spec.network { Some(other) } else { None };
+    let pid = if let PidMode::Container(other) = &spec.pid { Some(other) } else { None };
+    let ipc = if let Some(IpcMode::Container(other)) = &spec.ipc { Some(other) } else { None };
+    let links = spec.links.iter().filter(|_| spec.network.is_bridge()).map(|link| &link.container);
+    [network, pid, ipc]
+        .into_iter()
+        .flatten()
+        .chain(links)
+        .chain(spec.volumes_from.iter().map(|from| &from.container))
+}
+
+/// The running containers that one depends on in its Compose file, and whether they must be healthy.
+fn dependencies<'c>(
+    container: &'c Container,
+    all: &'c [Container],
+) -> impl Iterator<Item = (&'c Container, bool)> {
+    container.label(DEPENDS_ON).unwrap_or_default().split(',').flat_map(move |entry| {
+        let mut parts = entry.split(':');
+        let (service, must_be_healthy) = (parts.next(), parts.next() == Some("service_healthy"));
+        let is_it = move |other: &&Container| {
+            other.is_up()
+                && other.label(PROJECT) == container.label(PROJECT)
+                && other.label(SERVICE) == service
+        };
+        all.iter().filter(is_it).map(move |other| (other, must_be_healthy))
+    })
+}
+
+/// The containers outside services: those that run in the order of their starts, then the others. Each comes after those that it
+/// depends on.
+fn in_order(all: &[Container]) -> Vec<&Container> {
+    fn visit<'c>(
+        container: &'c Container,
+        all: &'c [Container],
+        seen: &mut BTreeSet<&'c str>,
+        order: &mut Vec<&'c Container>,
+    ) {
+        if container.is_task() || !seen.insert(&container.id) {
+            return;
+        }
+        let spec = config::spec(container.config.clone(), container.host_config.clone(), ReadOnlyDepth::All)
+            .unwrap_or_default();
+        let needed = needs(&spec).filter_map(|other| find(all, other));
+        for other in needed.chain(dependencies(container, all).map(|(other, _)| other)) {
+            visit(other, all, seen, order);
+        }
+        order.push(container);
+    }
+    let mut sorted: Vec<&Container> = all.iter().collect();
+    sorted.sort_by_key(|container| (!container.is_up(), container.state.started_at, container.name()));
+    let (mut seen, mut order) = (BTreeSet::new(), Vec::new());
+    for container in sorted {
+        visit(container, all, &mut seen, &mut order);
+    }
+    order
+}

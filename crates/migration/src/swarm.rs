@@ -1,0 +1,162 @@
+//! Makes a swarm's things in Gantry's cluster, and removes them again.
+
+use crate::Reports;
+use crate::error::{Result, failed};
+use crate::journal;
+use crate::plan::SwarmWork;
+use crate::switch::LOOK;
+use gantry_cluster::{Cluster, ErrorKind, LocalNodeState};
+use gantry_model::id::ServiceId;
+use gantry_model::network::NetworkSpec;
+use gantry_model::node::NodeSpec;
+use gantry_planner::status::service_status;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// How long services may take until their tasks run, and a cluster until it answers.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Makes everything. Returns the services, each with the number of tasks to wait for.
+pub async fn make(cluster: &Cluster, work: SwarmWork, reports: &Reports) -> Result<Vec<(ServiceId, u64)>> {
+    reports.say("Making the services.");
+    if let Some(init) = work.init {
+        cluster.init(init).await.map_err(failed("found a cluster"))?;
+        set_ingress(cluster, work.ingress).await.map_err(failed("make the network of the routing mesh"))?;
+        label_node(cluster, work.node).await.map_err(failed("label this node"))?;
+    }
+    for spec in work.networks {
+        let act = format!("make network {}", spec.name);
+        cluster.create_network(spec).await.map_err(failed(act))?;
+    }
+    let (mut secrets, mut configs, mut services) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    for spec in work.secrets {
+        let act = format!("make secret {}", spec.name);
+        secrets.insert(spec.name.clone(), cluster.create_secret(spec).await.map_err(failed(act))?);
+    }
+    for spec in work.configs {
+        let act = format!("make config {}", spec.name);
+        configs.insert(spec.name.clone(), cluster.create_config(spec).await.map_err(failed(act))?);
+    }
+    for (mut spec, tasks) in work.services {
+        if let Some(container) = &mut spec.task_template.container_spec {
+            for secret in &mut container.secrets {
+                secret.secret_id = secrets.get(&secret.secret_name).cloned().unwrap_or_default();
+            }
+            for config in &mut container.configs {
+                config.config_id = configs.get(&config.config_name).cloned().unwrap_or_default();
+            }
+        }
+        let name = spec.name.clone();
+        let (id, warnings) =
+            cluster.create_service(spec).await.map_err(failed(format!("make service {name}")))?;
+        warnings.iter().for_each(|warning| reports.say(format!("{name}: {warning}")));
+        services.push((id, tasks));
+    }
+    Ok(services)
+}
+
+/// A new cluster has a routing mesh in the first subnet of its pool. Docker's may have been another one, or none.
+async fn set_ingress(cluster: &Cluster, theirs: Option<NetworkSpec>) -> gantry_cluster::Result<()> {
+    let own = cluster.networks().await?.into_iter().find(|network| network.spec.ingress);
+    let subnets = |spec: &NetworkSpec| spec.subnets().map(|(subnet, _)| subnet).collect::<Vec<_>>();
+    if own.as_ref().map(|own| subnets(&own.spec)) == theirs.as_ref().map(subnets) {
+        return Ok(());
+    }
+    if let Some(own) = own {
+        cluster.remove_network(&own.id).await?;
+    }
+    match theirs {
+        Some(spec) => cluster.create_network(spec).await.map(drop),
+        None => Ok(()),
+    }
+}
+
+async fn label_node(cluster: &Cluster, theirs: NodeSpec) -> gantry_cluster::Result<()> {
+    let id = cluster.info().node_id;
+    loop {
+        let node = cluster.node(id.as_str()).await?;
+        let spec = NodeSpec { labels: theirs.labels.clone(), availability: theirs.availability, ..node.spec };
+        match cluster.update_node(id.as_str(), node.version, spec).await {
+            // The node has just described itself.
+            Err(error) if error.kind == ErrorKind::OutOfSequence => tokio::time::sleep(LOOK).await,
+            updated => return updated,
+        }
+    }
+}
+
+/// Waits until as many tasks run as under Docker.
+pub async fn confirm(cluster: &Cluster, services: &[(ServiceId, u64)]) -> Result<()> {
+    let begun = Instant::now();
+    for (id, wanted) in services {
+        loop {
+            let state = cluster.state().await.map_err(failed("look at the services"))?;
+            let Some(service) =
+                state.service(id).filter(|service| service_status(&state, service).running_tasks < *wanted)
+            else {
+                break;
+            };
+            if begun.elapsed() > PATIENCE {
+                let troubled = state.tasks_of_service(id).filter(|task| !task.status.err.is_empty());
+                let why = troubled
+                    .max_by_key(|task| task.version)
+                    .map_or("its tasks do not start", |task| &task.status.err);
+                return Err(failed(format!("service {} does not work", service.spec.name))(why));
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+    Ok(())
+}
+
+/// Removes services by name. The cluster of a daemon that has just started needs a moment.
+pub async fn remove_services(cluster: &Cluster, names: &[String]) -> Result<()> {
+    let begun = Instant::now();
+    for name in names {
+        while let Err(error) = remove_service(cluster, name).await {
+            match error.kind {
+                ErrorKind::NotInSwarm => break,
+                _ if cluster.info().local_node_state == LocalNodeState::Inactive && !cluster.info().alone => {
+                    break;
+                }
+                _ if begun.elapsed() > PATIENCE => {
+                    return Err(failed(format!("remove service {name}"))(error));
+                }
+                _ => tokio::time::sleep(LOOK).await,
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn remove_service(cluster: &Cluster, name: &str) -> gantry_cluster::Result<()> {
+    match cluster.state().await?.service_named(name) {
+        Some(service) => cluster.remove_service(service.id.as_str()).await,
+        None => Ok(()),
+    }
+}
+
+/// Removes what was made beside the services. A cluster that was founded is left, because Docker needs its ports.
+pub async fn remove_rest(cluster: &Cluster, made: &journal::Cluster, reports: &Reports) -> Result<()> {
+    if made.is_new {
+        return match cluster.leave(true).await {
+            Err(error) if error.kind != ErrorKind::NotInSwarm => Err(failed("leave the cluster")(error)),
+            _ => Ok(()),
+        };
+    }
+    let tell = |kind: &str, name: &str, removed: gantry_cluster::Result<()>| match removed {
+        Err(error) if error.kind != ErrorKind::NotFound => {
+            reports.say(format!("Gantry keeps {kind} {name}: {error}"))
+        }
+        _ => {}
+    };
+    for name in &made.networks {
+        tell("network", name, cluster.remove_network(name).await);
+    }
+    for name in &made.secrets {
+        tell("secret", name, cluster.remove_secret(name).await);
+    }
+    for name in &made.configs {
+        tell("config", name, cluster.remove_config(name).await);
+    }
+    Ok(())
+}

@@ -1,0 +1,243 @@
+//! The switch: Docker is stopped, and Gantry makes and starts everything. If a step fails, Docker gets all of it back.
+
+use crate::docker::api::{Api, PATIENCE};
+use crate::docker::{Inventory, logs};
+use crate::error::{Error, Result, blocking, failed};
+use crate::journal::{Journal, Ran};
+use crate::plan::{Move, Work};
+use crate::{Node, Reports, back, files, firewall, swarm};
+use futures_util::future::try_join_all;
+use gantry_api::migration::Phase;
+use gantry_engine::{ContainerView, ErrorKind, HealthStatus, VolumeRequest};
+use gantry_model::container::{ContainerStatus, NetworkMode};
+use gantry_model::error::chain;
+use jiff::Timestamp;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A container works if it has run for so long.
+const STEADY: Duration = Duration::from_secs(2);
+/// How long a container may end again and again, because what it needs is not ready.
+const SETTLING: Duration = Duration::from_secs(45);
+/// A container without a restart policy that fails is started so many more times, after this pause.
+const STARTS: usize = 2;
+const PAUSE: Duration = Duration::from_secs(3);
+pub const LOOK: Duration = Duration::from_millis(50);
+/// Docker's default for the time that a container has to end.
+const STOP_TIMEOUT: u64 = 10;
+/// A container that may take for ever to end gets so many seconds.
+const LONGEST_STOP: u64 = 600;
+
+pub async fn run(node: &Arc<Node>, docker: Inventory, work: Work, reports: &Reports) -> Result<()> {
+    let bridge = node.networks.inspect(NetworkMode::BRIDGE).map_err(failed("find the default network"))?;
+    let mut journal = Journal::of(&docker, &work, bridge.spec.ipam.config);
+    journal.enter(Phase::Switching, &node.folder)?;
+    let switched = take_over(node, &docker, work, &journal, reports).await;
+    let Err(error) = switched.and_then(|()| journal.enter(Phase::Switched, &node.folder)) else {
+        reports.say("Gantry runs everything now.");
+        return Ok(());
+    };
+    reports.say(format!("The switch has failed: {}", chain(&error)));
+    match back::run(node, journal, reports).await {
+        Ok(()) => Err(failed("the switch has failed, and Docker is as it was before")(error)),
+        Err(other) => Err(failed(format!(
+            "the switch has failed ({}), and so has the way back. `gantry migrate --back` tries it again",
+            chain(&error)
+        ))(other)),
+    }
+}
+
+async fn take_over(
+    node: &Arc<Node>,
+    docker: &Inventory,
+    mut work: Work,
+    journal: &Journal,
+    reports: &Reports,
+) -> Result<()> {
+    // Volumes need nothing that Docker holds, so they cost no time while things are away.
+    for volume in &work.volumes {
+        let request = VolumeRequest {
+            name: Some(volume.name.clone()),
+            driver: volume.driver.clone(),
+            options: volume.options.clone(),
+            labels: volume.labels.clone(),
+        };
+        let made = match volume.options.is_empty() {
+            true => node.engine.volumes.share(request, docker.folder.volume(&volume.name)).await,
+            false => node.engine.volumes.create(request).await,
+        };
+        made.map_err(failed(format!("take over volume {}", volume.name)))?;
+    }
+    let stopped = stop_docker(docker.api(), journal, reports).await?;
+    reports.say("Making the networks.");
+    let (own, bridges, bridge, networks) =
+        (Arc::clone(node), docker.networks.clone(), work.bridge.take(), std::mem::take(&mut work.networks));
+    blocking(move || {
+        firewall::clear(&bridges, &own.networks.link_prefixes())?;
+        if let Some(subnets) = bridge {
+            own.networks
+                .renumber_default(subnets)
+                .map_err(failed("give the default network Docker's addresses"))?;
+        }
+        networks.iter().try_for_each(|network| {
+            own.networks.adopt(network).map_err(failed(format!("make network {}", network.spec.name)))
+        })
+    })
+    .await?;
+    journal.link_socket(node.engine.config().api_socket.as_deref())?;
+    let services = match work.swarm.take() {
+        Some(work) => swarm::make(&node.cluster, work, reports).await?,
+        None => Vec::new(),
+    };
+    let run = Run { node, docker, all: &work.containers, stopped, reports };
+    for moved in &work.containers {
+        run.bring(moved).await.map_err(failed(format!("take over container {}", moved.request.name)))?;
+    }
+    reports.say("Waiting until everything works.");
+    try_join_all(
+        work.containers
+            .iter()
+            .filter(|moved| moved.status == ContainerStatus::Running)
+            .map(|moved| run.confirm(moved)),
+    )
+    .await?;
+    swarm::confirm(&node.cluster, &services).await?;
+    // The copies must survive a crash of the machine before the journal says that they are whole.
+    let folder = node.folder.clone();
+    blocking(move || files::sync(&folder)).await
+}
+
+/// Stops the containers, then the daemon. Returns when things began to be away.
+async fn stop_docker(api: Option<Api>, journal: &Journal, reports: &Reports) -> Result<Instant> {
+    let (daemon, folder) = (journal.daemon.clone(), journal.docker.clone());
+    blocking(move || daemon.latch(&folder)).await?;
+    let mut stopped = Instant::now();
+    if let Some(api) = api {
+        reports.say("Stopping Docker's containers.");
+        // Those that ignore the signal serve until they are killed, so the others need not be away while they take their time.
+        for is_deaf in [true, false] {
+            stopped = Instant::now();
+            try_join_all(journal.ran.iter().filter(|ran| ran.is_deaf == is_deaf).map(|ran| stop(&api, ran)))
+                .await?;
+        }
+        reports.say("Stopping Docker.");
+    }
+    let (daemon, folder) = (journal.daemon.clone(), journal.docker.clone());
+    blocking(move || daemon.stop(&folder)).await?;
+    Ok(stopped)
+}
+
+/// Stops one of Docker's containers.
+pub async fn stop(api: &Api, ran: &Ran) -> Result<()> {
+    let seconds = ran.stop_timeout.map_or(STOP_TIMEOUT, |given| u64::try_from(given).unwrap_or(LONGEST_STOP));
+    let stopped = api.tell(&ran.id, "stop", PATIENCE + Duration::from_secs(seconds)).await;
+    stopped.map_err(failed(format!("stop container {}", ran.name)))
+}
+
+/// The containers' part of a switch.
+struct Run<'r> {
+    node: &'r Node,
+    docker: &'r Inventory,
+    all: &'r [Move],
+    stopped: Instant,
+    reports: &'r Reports,
+}
+
+impl Run<'_> {
+    /// Makes a container, and gives it the state that it had.
+    async fn bring(&self, moved: &Move) -> Result<()> {
+        let (containers, id) = (&self.node.engine.containers, moved.request.id.as_str());
+        let folder = self.docker.folder.container(id);
+        let log = Box::new(move |to: &mut dyn std::io::Write| {
+            logs::copy(&folder, to).map_err(|error| std::io::Error::other(chain(&error)))
+        });
+        let created = containers.import(moved.request.clone(), log).await.map_err(failed("make it"))?;
+        for warning in created.warnings {
+            self.reports.say(format!("{}: {warning}", moved.request.name));
+        }
+        if !moved.starts() {
+            return Ok(());
+        }
+        for other in self.all.iter().filter(|other| moved.awaits.contains(&other.request.id)) {
+            // With a circle of dependencies, the other one is not there yet.
+            if containers.get(other.request.id.as_str()).is_ok() {
+                self.until_it_works(other, Duration::ZERO).await?;
+            }
+        }
+        match containers.start(id).await.map_err(failed("start it")) {
+            // Nobody has seen that it worked under Docker.
+            Err(error) if moved.status == ContainerStatus::Restarting => {
+                self.reports.say(format!("{}: {}", moved.request.name, chain(&error)))
+            }
+            started => started?,
+        }
+        if moved.status == ContainerStatus::Paused {
+            containers.pause(id).await.map_err(failed("pause it"))?;
+        }
+        let away = self
+            .docker
+            .version
+            .as_ref()
+            .map(|_| format!(" after {:.1} s", self.stopped.elapsed().as_secs_f64()));
+        self.reports.say(format!("{} runs{}.", moved.request.name, away.unwrap_or_default()));
+        Ok(())
+    }
+
+    async fn confirm(&self, moved: &Move) -> Result<()> {
+        self.until_it_works(moved, STEADY).await
+    }
+
+    /// Waits until a container works as it did under Docker. What a stopped Docker had is only told about: it may not have worked.
+    async fn until_it_works(&self, moved: &Move, steady: Duration) -> Result<()> {
+        let (containers, id, name) =
+            (&self.node.engine.containers, moved.request.id.as_str(), &moved.request.name);
+        let (begun, mut starts) = (Instant::now(), 0);
+        loop {
+            let view = containers.get(id).map_err(failed(format!("look at container {name}")))?;
+            let Some(trouble) = trouble(&view, moved, steady) else { return Ok(()) };
+            let has_ended = view.state.status == ContainerStatus::Exited;
+            if begun.elapsed() > SETTLING + moved.recovery.unwrap_or_default()
+                || has_ended && starts == STARTS
+            {
+                let error: Error = failed(format!("container {name} does not work"))(trouble);
+                if self.docker.version.is_some() {
+                    return Err(error);
+                }
+                self.reports.say(chain(&error));
+                return Ok(());
+            }
+            tokio::time::sleep(if has_ended { PAUSE } else { LOOK }).await;
+            if has_ended {
+                starts += 1;
+                match containers.start(id).await {
+                    Err(error) if error.kind() != ErrorKind::NotModified => {
+                        return Err(failed(format!("start container {name}"))(error));
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+}
+
+/// Why a container does not count as working yet.
+fn trouble(view: &ContainerView, moved: &Move, steady: Duration) -> Option<String> {
+    let state = &view.state;
+    let has_run =
+        state.started_at.is_some_and(|at| Timestamp::now().duration_since(at).unsigned_abs() >= steady);
+    let health = state
+        .health
+        .as_ref()
+        .filter(|health| moved.recovery.is_some() && health.status != HealthStatus::Healthy);
+    match state.status {
+        // It has done its work.
+        ContainerStatus::Exited if state.exit_code == 0 => None,
+        ContainerStatus::Paused => None,
+        ContainerStatus::Running if has_run => health.map(|health| {
+            let said = health.log.last().map(|check| check.output.trim()).unwrap_or_default();
+            format!("it does not become healthy; the last check said: {said}")
+        }),
+        _ if state.error.is_empty() => Some(format!("it ends with exit code {}", state.exit_code)),
+        _ => Some(state.error.clone()),
+    }
+}
