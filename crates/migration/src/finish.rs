@@ -3,11 +3,14 @@
 //! The content of a volume is never removed here. Containers go on, because a mount follows the folder that is moved.
 
 use crate::docker::daemon;
-use crate::error::{Error, Result, failed};
+use crate::error::{Error, Result, failed, on};
 use crate::journal::Journal;
 use crate::{Node, Reports, files};
 use gantry_api::migration::Phase;
 use gantry_engine::Gathered;
+use gantry_linux::mount::{Depth, Detached};
+use rustix::fs::{AtFlags, Stat, statat};
+use std::os::fd::AsFd;
 use std::path::Path;
 
 /// The folders of Docker that hold images, layers, the build cache and networks.
@@ -26,6 +29,7 @@ pub fn run(node: &Node, mut journal: Journal, reports: &Reports) -> Result<()> {
     if journal.cluster.is_some() && !journal.leaves_some {
         files::remove(&root.join("swarm"))?;
     }
+    unbind(&root)?;
     let mut staying = Vec::new();
     for name in &journal.volumes {
         let content = journal.docker.volume(name);
@@ -61,6 +65,19 @@ pub fn run(node: &Node, mut journal: Journal, reports: &Reports) -> Result<()> {
     }
     journal.enter(Phase::Finished, &node.folder)?;
     reports.say("The migration is finished.");
+    Ok(())
+}
+
+/// Docker may mount its folder on itself, and leaves that mount if it fails. Nothing can be moved out of a mount.
+fn unbind(root: &Path) -> Result<()> {
+    let (Some(parent), Some(name)) = (root.parent(), root.file_name()) else { return Ok(()) };
+    let bare = Detached::bind(parent, Depth::This).map_err(on("look beneath the mounts in", parent))?;
+    let identity = |stat: Stat| (stat.st_dev, stat.st_ino);
+    let beneath = statat(bare.as_fd(), name, AtFlags::SYMLINK_NOFOLLOW).map(identity);
+    if beneath.is_ok() && beneath == rustix::fs::stat(root).map(identity) {
+        // Usually there is no mount.
+        let _none = gantry_linux::mount::unmount(root);
+    }
     Ok(())
 }
 
