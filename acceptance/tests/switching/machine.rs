@@ -55,7 +55,7 @@ impl Machine {
         machine
     }
 
-    fn inside(&self, program: impl AsRef<Path>) -> Command {
+    pub fn inside(&self, program: impl AsRef<Path>) -> Command {
         let mut command = Command::new("nsenter");
         command
             .args(["-t", &self.holder.to_string(), "-m", "-n", "-u"])

@@ -128,7 +128,9 @@ fn settings((): &()) {
     let docker = machine.docker();
     machine.import_sample();
     docker.ok("network create --ipv6 --subnet fd00:77::/64 --label a=b six");
-    docker.ok("network create --internal inner");
+    docker.ok("network create --internal --subnet 10.78.0.0/24 inner");
+    // Such as that of a VPN.
+    acceptance::packages::printed(machine.inside("ip").args(["route", "add", "blackhole", "10.78.0.0/15"]));
     docker.ok("volume create --opt type=tmpfs --opt device=tmpfs --label c=d memory");
     let run = |flags: &str, script: &str| {
         let words: Vec<&str> = "run -d --stop-timeout 0"
@@ -208,9 +210,12 @@ fn settings((): &()) {
     docker.ok("run -d --name newcomer --stop-timeout 0 --network six sample:1");
     assert!(machine.gantry().fails("migrate --back --yes").err.contains("container newcomer"));
     docker.ok("rm -fv files");
+    // The same, in the middle of the way back: a container that mounts the socket makes a folder there.
+    let folder = || std::fs::remove_file(docker.socket()).and_then(|()| std::fs::create_dir(docker.socket()));
     docker.ok("rm -f rich");
     docker.ok("volume rm memory");
     docker.ok("run --rm -v memory:/new sample:1 touch /new/file");
+    folder().expect("a folder");
     machine.gantry().ok("migrate --back --yes --force");
     assert_eq!(machine.gantry().ok("run --rm -v memory:/new sample:1 ls /new"), "file", "new data stay");
     machine.gantry().ok("volume rm memory");

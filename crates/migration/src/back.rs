@@ -3,16 +3,17 @@
 //! Docker starts only when no container of Gantry uses a shared volume. The images stay, so a second try is quick.
 
 use crate::docker::api::{Api, PATIENCE};
+use crate::docker::daemon;
 use crate::error::{Error, Result, blocking, failed};
 use crate::journal::Journal;
 use crate::switch::{self, LOOK};
 use crate::{Node, Reports, swarm};
 use futures_util::future::{join_all, try_join_all};
-use gantry_api::migration::Phase;
 use gantry_engine::{ContainerView, ErrorKind, RemoveOptions};
 use gantry_model::container::{ContainerStatus, NetworkMode};
 use gantry_model::error::chain;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -31,6 +32,9 @@ fn affected(node: &Node, journal: &Journal) -> Vec<ContainerView> {
             .is_some_and(|(name, made)| made.is_new || made.services.contains(name));
         let has_volume =
             view.mounts.iter().any(|mount| mount.r#type == "volume" && journal.volumes.contains(&mount.name));
+        let is_shared = |source: &str| journal.binds.iter().any(|bind| bind == Path::new(source));
+        let has_folder = view.created > journal.begun
+            && view.mounts.iter().any(|mount| mount.rw && is_shared(&mount.source));
         // Its replacement would keep the ports.
         let has_name =
             journal.ran.iter().any(|ran| ran.name == view.name && journal.containers.contains(&ran.id));
@@ -38,6 +42,7 @@ fn affected(node: &Node, journal: &Journal) -> Vec<ContainerView> {
             || in_network
             || is_task
             || has_volume
+            || has_folder
             || has_name
     };
     node.engine.containers.list().into_iter().filter(is_affected).collect()
@@ -94,12 +99,9 @@ pub async fn refuse_newcomers(node: &Node, journal: &Journal) -> Result<()> {
     )))
 }
 
-pub async fn run(node: &Arc<Node>, mut journal: Journal, reports: &Reports) -> Result<()> {
+pub async fn run(node: &Arc<Node>, journal: Journal, reports: &Reports) -> Result<()> {
     reports.say("Going back to Docker.");
-    // A full disk may be the reason for going back. A switch that is not complete goes back in any case.
-    if journal.phase == Phase::Switched {
-        journal.enter(Phase::Returning, &node.folder)?;
-    }
+    Journal::turn_back(&node.folder)?;
     swarm::remove_services(&node.cluster, &Vec::from_iter(services(node, &journal).await)).await?;
     remove_containers(node, &journal).await?;
     if let Some(made) = &journal.cluster {
@@ -108,10 +110,18 @@ pub async fn run(node: &Arc<Node>, mut journal: Journal, reports: &Reports) -> R
     give_back_volumes(node, &journal, reports).await?;
     give_back_networks(node, &journal, reports).await?;
     journal.unlink_socket()?;
+    let api = journal.daemon.socket.as_deref().filter(|_| journal.daemon.was_running()).map(Api::at);
+    if let Some(api) = &api {
+        if daemon::is_latched(&journal.docker) && api.answers().await {
+            // It may still be stopping a container for the switch. A start would find that one running, and do nothing.
+            join_all(journal.ran.iter().map(|ran| switch::stop(api, ran))).await;
+        }
+        reports.say("Starting Docker.");
+    }
     let (daemon, folder) = (journal.daemon.clone(), journal.docker.clone());
     blocking(move || daemon.release(&folder)).await?;
-    match journal.daemon.socket.as_deref().filter(|_| journal.daemon.was_running()) {
-        Some(socket) => start_docker(&Api::at(socket), &journal, reports).await?,
+    match &api {
+        Some(api) => start_docker(api, &journal, reports).await?,
         None => reports.say("Docker was stopped before, and can be started again."),
     }
     Journal::remove(&node.folder)
@@ -186,11 +196,6 @@ async fn give_back_networks(node: &Arc<Node>, journal: &Journal, reports: &Repor
 }
 
 async fn start_docker(api: &Api, journal: &Journal, reports: &Reports) -> Result<()> {
-    if api.answers().await {
-        // It may still be stopping a container for the switch. A start would find that one running, and do nothing.
-        join_all(journal.ran.iter().map(|ran| switch::stop(api, ran))).await;
-    }
-    reports.say("Starting Docker.");
     journal.daemon.start(&journal.docker, api).await?;
     let mut all = true;
     for ran in &journal.ran {

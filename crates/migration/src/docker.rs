@@ -55,6 +55,8 @@ pub struct Inventory {
     pub unreadable: Vec<(String, String)>,
     /// Whether it shifts the ids of users (`userns-remap`, or rootless).
     pub shifts_users: bool,
+    /// Whether its API listens on a port.
+    pub has_tcp: bool,
     /// The keys of its daemon.json.
     pub settings: Vec<String>,
     /// What the user should know about the host's firewall.
@@ -76,6 +78,9 @@ pub struct Container {
     #[serde(alias = "ImageManifestDescriptor")]
     pub image_manifest: Option<gantry_images::oci::Descriptor>,
     driver: String,
+    /// Whether a service has made it. Only its files say so, because labels may come from an image.
+    #[serde(rename = "Managed")]
+    pub is_task: bool,
     pub state: State,
     pub config: ContainerConfig,
     pub host_config: HostConfig,
@@ -172,9 +177,14 @@ impl Container {
         self.config.labels.get(key).map(String::as_str)
     }
 
-    /// Whether a service has made it.
-    pub fn is_task(&self) -> bool {
-        self.label("com.docker.swarm.task.id").is_some()
+    /// Whether Docker removes it when it is stopped.
+    pub fn is_passing(&self) -> bool {
+        self.host_config.auto_remove && self.state.pid > 0
+    }
+
+    /// The names of its volumes.
+    pub fn volumes(&self) -> impl Iterator<Item = &MountPoint> {
+        self.mounts.iter().filter(|mount| !mount.name.is_empty() && mount.r#type != "image")
     }
 
     /// Whether it runs, or is about to.
@@ -207,6 +217,7 @@ pub async fn survey(request: &Request, own: &str) -> Result<Inventory> {
     };
     let is_usual = docker.folder == usual;
     if is_usual {
+        docker.has_tcp = settings.get("hosts").is_some_and(|hosts| hosts.to_string().contains("tcp://"));
         docker.settings = settings.into_keys().collect();
     }
     let containerd = request.containerd_root.clone();
@@ -236,12 +247,13 @@ impl Inventory {
         is_usual: bool,
     ) -> Result<Self> {
         self.daemon = Daemon::find(&self.folder, socket, self.version.is_some(), is_usual)?;
+        self.has_tcp |= self.daemon.has_argument("tcp://");
         self.firewall = crate::firewall::notes();
         let store = Store::open(&self.folder, &self.driver, containerd)?;
         self.images = store.images(&mut self.unreadable)?;
         self.device = rustix::fs::stat(self.folder.lock()).map_or(0, |stat| stat.st_dev);
         for container in &mut self.containers {
-            let upper = store.upper(&container.id).filter(|_| !container.is_task());
+            let upper = store.upper(&container.id).filter(|_| !container.is_task);
             let (size, has_redirects) = upper.as_deref().map_or((0, false), measure_layer);
             let size = size + logs::size(&self.folder.container(&container.id));
             container.files = Files { upper, size, has_redirects };

@@ -18,7 +18,7 @@ const STORES: [&str; 8] =
     ["image", "overlay2", "fuse-overlayfs", "vfs", "rootfs", "containerd", "buildkit", "network"];
 
 /// Blocks.
-pub fn run(node: &Node, mut journal: Journal, reports: &Reports) -> Result<()> {
+pub fn run(node: &Node, journal: Journal, reports: &Reports) -> Result<()> {
     let root = journal.docker.root.clone();
     if journal.docker.is_in_use() {
         return Err(Error::Refused(format!("a Docker runs in {} again: stop it first", root.display())));
@@ -60,7 +60,7 @@ pub fn run(node: &Node, mut journal: Journal, reports: &Reports) -> Result<()> {
             .say(format!("Docker's images, containers and build cache in {} are removed.", root.display()));
     }
     // A swarm that is still there would start its tasks, on volumes that are gone.
-    if journal.cluster.is_none() || !root.join("swarm").exists() {
+    if !root.join("swarm/docker-state.json").exists() {
         daemon::unlatch(&journal.docker)?;
     }
     journal.enter(Phase::Finished, &node.folder)?;

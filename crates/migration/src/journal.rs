@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
 const FILE: &str = "migration.json";
+/// Its name on the way back. A full disk may be the reason for going back, and a new name needs no room.
+const RETURNING: &str = "migration.returning.json";
 const FORMAT: u32 = 1;
 
 /// The file. It holds the environment of Docker's daemon, so only root reads it.
@@ -24,6 +26,8 @@ pub struct Journal {
     format: u32,
     pub phase: Phase,
     since: Timestamp,
+    /// When the switch began.
+    pub begun: Timestamp,
     pub docker: Folder,
     pub daemon: Daemon,
     /// The containers that ran under Docker, taken or not, in the order in which they start again.
@@ -33,6 +37,8 @@ pub struct Journal {
     /// Ids.
     pub networks: Vec<String>,
     pub volumes: Vec<String>,
+    /// The folders of the host that Docker's containers write to.
+    pub binds: Vec<PathBuf>,
     /// The earlier subnets of the default network, if it gets Docker's.
     pub bridge: Option<Vec<IpamConfig>>,
     pub cluster: Option<Cluster>,
@@ -68,10 +74,16 @@ impl Journal {
         let containers: Vec<String> =
             work.containers.iter().map(|moved| moved.request.id.to_string()).collect();
         let mut ran: Vec<_> =
-            docker.containers.iter().filter(|container| container.is_up() && !container.is_task()).collect();
+            docker.containers.iter().filter(|container| container.is_up() && !container.is_task).collect();
         ran.sort_by_key(|container| {
             containers.iter().position(|id| *id == container.id).unwrap_or(usize::MAX)
         });
+        let written = ran
+            .iter()
+            .flat_map(|container| &container.mounts)
+            .filter(|mount| mount.r#type == "bind" && mount.rw);
+        let binds =
+            written.map(|mount| PathBuf::from(&mount.source)).filter(|source| source.is_dir()).collect();
         let ran = ran.into_iter().map(|container| Ran {
             id: container.id.clone(),
             name: container.name().to_owned(),
@@ -90,12 +102,14 @@ impl Journal {
             format: FORMAT,
             phase: Phase::Switching,
             since: Timestamp::now(),
+            begun: Timestamp::now(),
             docker: docker.folder.clone(),
             daemon: docker.daemon.clone(),
             ran: ran.collect(),
             containers,
             networks: work.networks.iter().map(|network| network.id.clone()).collect(),
             volumes: work.volumes.iter().map(|volume| volume.name.clone()).collect(),
+            binds,
             bridge: work.bridge.is_some().then_some(bridge),
             cluster,
             leaves_some: work.leaves_some,
@@ -104,26 +118,44 @@ impl Journal {
 
     /// The journal in Gantry's data folder, if there is one.
     pub fn read(folder: &Path) -> Result<Option<Self>> {
-        let path = folder.join(FILE);
-        if !path.exists() {
+        let Some(path) =
+            [FILE, RETURNING].map(|name| folder.join(name)).into_iter().find(|path| path.exists())
+        else {
             return Ok(None);
-        }
+        };
         let value: serde_json::Value = files::json(&path)?;
         if value["format"] != FORMAT {
             return Err(Error::Refused(format!("{} was written by a newer Gantry", path.display())));
         }
-        Self::deserialize(value).map(Some).map_err(on("read", &path))
+        let journal = Self::deserialize(value).map_err(on("read", &path))?;
+        Ok(Some(if path.ends_with(RETURNING) {
+            Self { phase: Phase::Returning, ..journal }
+        } else {
+            journal
+        }))
     }
 
     /// Enters a phase, durably.
-    pub fn enter(&mut self, phase: Phase, folder: &Path) -> Result<()> {
-        (self.phase, self.since) = (phase, Timestamp::now());
+    pub fn enter(&self, phase: Phase, folder: &Path) -> Result<()> {
+        let next = Self { phase, since: Timestamp::now(), ..self.clone() };
         let path = folder.join(FILE);
-        files::replace(&path, &serde_json::to_vec(self).map_err(on("write", &path))?)
+        files::replace(&path, &serde_json::to_vec(&next).map_err(on("write", &path))?)
     }
 
+    /// Enters the way back, durably, unless it was entered before.
+    pub fn turn_back(folder: &Path) -> Result<()> {
+        let path = folder.join(FILE);
+        if !path.exists() {
+            return Ok(());
+        }
+        std::fs::rename(&path, folder.join(RETURNING))
+            .and_then(|()| std::fs::File::open(folder)?.sync_all())
+            .map_err(on("rename", &path))
+    }
+
+    /// Ends the way back.
     pub fn remove(folder: &Path) -> Result<()> {
-        files::remove(&folder.join(FILE))
+        files::remove(&folder.join(RETURNING))
     }
 
     pub fn status(&self) -> Status {
@@ -147,17 +179,18 @@ impl Journal {
             return Ok(());
         }
         self.unlink_socket()?;
-        // A socket that nobody listens on, or the empty folder that a container's mount has made in its place.
-        let _none = std::fs::remove_file(theirs).or_else(|_| std::fs::remove_dir(theirs));
+        // A socket that nobody listens on.
+        let _none = std::fs::remove_file(theirs);
         std::os::unix::fs::symlink(own, theirs).map_err(on("make the link", theirs))
     }
 
+    /// Removes the link, or the empty folder that a container's mount has made in its place.
     pub fn unlink_socket(&self) -> Result<()> {
-        self.link().map_or(Ok(()), |link| std::fs::remove_file(link).map_err(on("remove", link)))
-    }
-
-    fn link(&self) -> Option<&PathBuf> {
-        self.daemon.socket.as_ref().filter(|socket| socket.is_symlink())
+        match &self.daemon.socket {
+            Some(link) if link.is_symlink() => std::fs::remove_file(link).map_err(on("remove", link)),
+            Some(folder) if folder.is_dir() => std::fs::remove_dir(folder).map_err(on("remove", folder)),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -211,11 +211,41 @@ impl Planner<'_> {
         if !settings.is_empty() {
             self.note(format!("/etc/docker/daemon.json sets {settings}. Gantry follows its own file: copy what you need there first."));
         }
+        if docker.has_tcp {
+            self.note("Docker's API also listens on a port. Gantry's does so only if its own `hosts` say it, and only with TLS.");
+        }
         self.work.plan.notes.extend(docker.firewall.iter().cloned());
     }
 
     fn volumes(&mut self) {
         for volume in &self.docker.volumes {
+            let users = self
+                .docker
+                .containers
+                .iter()
+                .filter(|container| container.volumes().any(|mount| mount.name == volume.name));
+            let (staying, going): (Vec<_>, Vec<_>) =
+                users.partition(|container| self.request.skip.iter().any(|name| name == container.name()));
+            match staying.first().map(|container| container.name()) {
+                Some(user) if going.is_empty() => {
+                    self.skips(&volume.name);
+                    let action = format!("stays with Docker, as {user} does");
+                    self.work.plan.items.push(Item {
+                        kind: Kind::Volume,
+                        name: volume.name.clone(),
+                        size: volume.size,
+                        action,
+                        away: None,
+                    });
+                    continue;
+                }
+                Some(user) => self.note(format!(
+                    "Container {user} stays with Docker, and loses its volume {} with --finish.",
+                    volume.name
+                )),
+                None => {}
+            }
+
             let verdict = match volume {
                 _ if self.here.volumes.contains(&volume.name) => {
                     Err("Gantry has a volume of this name".to_owned())

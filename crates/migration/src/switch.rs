@@ -30,7 +30,7 @@ const LONGEST_STOP: u64 = 600;
 
 pub async fn run(node: &Arc<Node>, docker: Inventory, work: Work, reports: &Reports) -> Result<()> {
     let bridge = node.networks.inspect(NetworkMode::BRIDGE).map_err(failed("find the default network"))?;
-    let mut journal = Journal::of(&docker, &work, bridge.spec.ipam.config);
+    let journal = Journal::of(&docker, &work, bridge.spec.ipam.config);
     journal.enter(Phase::Switching, &node.folder)?;
     let switched = take_over(node, &docker, work, &journal, reports).await;
     let Err(error) = switched.and_then(|()| journal.enter(Phase::Switched, &node.folder)) else {
@@ -80,7 +80,7 @@ async fn take_over(
                 .map_err(failed("give the default network Docker's addresses"))?;
         }
         networks.iter().try_for_each(|network| {
-            own.networks.adopt(network).map_err(failed(format!("make network {}", network.spec.name)))
+            own.networks.import(network).map_err(failed(format!("make network {}", network.spec.name)))
         })
     })
     .await?;

@@ -39,16 +39,27 @@ impl Networks {
                 spec.name
             )));
         }
-        self.make(random_id()?, now(), spec)
+        self.make(random_id()?, now(), spec, &self.host.used_subnets()?)
     }
 
-    /// Creates a network that has its id already: one of another engine, or one of the cluster that each node makes itself, from
-    /// the template on this node that it names. An existing one is not changed.
+    /// Creates a network of another engine, with its id. It has worked beside the host's routes, so it may overlap them.
+    pub fn import(&self, network: &Network) -> Result<()> {
+        self.make(network.id.clone(), network.created.clone(), network.spec.clone(), &[]).map(drop)
+    }
+
+    /// Creates a cluster network that each node makes itself, from the template on this node that it names.
+    /// An existing one is not changed.
     pub fn adopt(&self, network: &Network) -> Result<()> {
         if self.lock().networks.contains_key(&network.id) {
             return Ok(());
         }
-        self.make(network.id.clone(), network.created.clone(), network.spec.clone()).map(drop)
+        self.make(
+            network.id.clone(),
+            network.created.clone(),
+            network.spec.clone(),
+            &self.host.used_subnets()?,
+        )
+        .map(drop)
     }
 
     /// Removes the cluster networks that this node makes itself, except for these and those that a container
@@ -70,16 +81,16 @@ impl Networks {
         }
     }
 
-    fn make(&self, id: String, created: String, mut spec: NetworkSpec) -> Result<Network> {
+    /// `used` are the subnets of the host that it must leave alone.
+    fn make(&self, id: String, created: String, mut spec: NetworkSpec, used: &[Subnet]) -> Result<Network> {
         let _alone = self.definitions.lock().unwrap_or_else(PoisonError::into_inner);
-        let used = self.host.used_subnets()?;
         let local = {
             let mut inner = self.lock();
             if inner.networks.values().any(|local| local.network.spec.name == spec.name) {
                 return Err(NetworkError::NameTaken(spec.name));
             }
             follow_template(&inner, &mut spec)?;
-            self.complete(&inner, &id, &mut spec, &used)?;
+            self.complete(&inner, &id, &mut spec, used)?;
             let network = Network { id: id.clone(), created, spec };
             let local = Local::new(network, &bridge_link(&id))?;
             if !local.network.spec.config_only && !drivers::find(&local.network.spec.driver)?.has_addresses()
@@ -109,7 +120,6 @@ impl Networks {
     /// Gives the default network these subnets, in place of those of the same families. No container may run in it.
     pub fn renumber_default(&self, subnets: Vec<IpamConfig>) -> Result<()> {
         let _alone = self.definitions.lock().unwrap_or_else(PoisonError::into_inner);
-        let used = self.used_by_others()?;
         let local = {
             let mut inner = self.lock();
             let old = find(&inner, "bridge")?.clone();
@@ -119,7 +129,7 @@ impl Networks {
             taken.retain(|subnet| old.driven.layouts().iter().all(|own| own.subnet != *subnet));
             for config in subnets {
                 let subnet = definition::layout(&config)?.subnet;
-                self.check_free(&network.spec, subnet, &taken, &used)?;
+                self.check_free(&network.spec, subnet, &taken, &[])?;
                 let configs = &mut network.spec.ipam.config;
                 configs.retain(|other| {
                     Subnet::parse(&other.subnet).is_ok_and(|other| other.family() != subnet.family())

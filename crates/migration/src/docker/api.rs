@@ -98,7 +98,7 @@ impl Api {
             let Some(found) = self.find::<Value>(&format!("/containers/{id}/json")).await? else { continue };
             match Container::deserialize(&found) {
                 Ok(mut container) => {
-                    docker.folder.add_mac_addresses(&mut container);
+                    docker.folder.add_untold(&mut container);
                     docker.containers.push(container);
                 }
                 Err(error) => {

@@ -6,7 +6,7 @@
 
 use super::api::Api;
 use super::folder::Folder;
-use crate::error::{Error, Result, blocking, failed, on};
+use crate::error::{Error, Result, failed, on};
 use crate::files;
 use gantry_linux::process;
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,8 @@ pub struct Daemon {
     process: Option<Process>,
     /// Its units, if systemd runs it: the sockets, then the service.
     units: Vec<String>,
+    /// Those of them that were active. A socket may be, although the daemon rests.
+    active: Vec<String>,
     /// Running units that systemd would stop together with it.
     #[serde(skip)]
     pub dependents: Vec<String>,
@@ -79,8 +81,18 @@ impl Daemon {
         units.push(service);
         let mut dependents: Vec<String> =
             units.iter().flat_map(|unit| property(unit, "RequiredBy,BoundBy,ConsistsOf")).collect();
-        dependents.retain(|unit| !units.contains(unit) && property(unit, "ActiveState") == ["active"]);
-        Ok(Self { socket, process, units, dependents })
+        let is_active = |unit: &String| property(unit, "ActiveState") == ["active"];
+        dependents.retain(|unit| !units.contains(unit) && is_active(unit));
+        let active = units.iter().filter(|unit| is_active(unit)).cloned().collect();
+        Ok(Self { socket, process, units, active, dependents })
+    }
+
+    /// Whether one of its arguments holds this text.
+    pub fn has_argument(&self, text: &str) -> bool {
+        self.process
+            .iter()
+            .flat_map(|process| &process.arguments)
+            .any(|argument| argument.to_string_lossy().contains(text))
     }
 
     pub fn was_running(&self) -> bool {
@@ -108,7 +120,7 @@ impl Daemon {
         files::replace(&latch, LATCH_TEXT.as_bytes())
     }
 
-    /// Lets the daemon start again, also by systemd. Blocks.
+    /// Lets the daemon start again. systemd starts the units that were active. Blocks.
     pub fn release(&self, folder: &Folder) -> Result<()> {
         unlatch(folder)?;
         for path in self.units.iter().map(|unit| drop_in(unit)) {
@@ -116,7 +128,8 @@ impl Daemon {
             // The folder stays if it has other files.
             let _kept = std::fs::remove_dir(path.parent().unwrap_or(&path));
         }
-        self.tell_systemd(&["daemon-reload"], &[])
+        self.tell_systemd(&["daemon-reload"], &[])?;
+        if self.active.is_empty() { Ok(()) } else { self.tell_systemd(&["start"], &self.active) }
     }
 
     /// Stops the daemon, and waits until it has ended. Blocks.
@@ -136,14 +149,16 @@ impl Daemon {
             }
             std::thread::sleep(LOOK);
         }
-        Ok(())
+        // Somebody may have started one in the last moment.
+        folder.survivor()?.map_or(Ok(()), |name| {
+            Err(failed("stop Docker")(format!("its container {name} runs on without it")))
+        })
     }
 
-    /// Starts the daemon as it was started before, and waits until it answers.
+    /// Starts the daemon as it was started before, unless systemd does that, and waits until it answers.
     pub async fn start(&self, folder: &Folder, api: &Api) -> Result<()> {
         let Some(process) = &self.process else { return Ok(()) };
-        let this = self.clone();
-        blocking(move || this.tell_systemd(&["start"], &this.units)).await?;
+
         let (begun, mut starts) = (Instant::now(), Vec::<std::thread::JoinHandle<_>>::new());
         while !api.answers().await {
             let is_gone = self.units.is_empty()
@@ -178,10 +193,13 @@ impl Daemon {
     }
 }
 
+pub fn is_latched(folder: &Folder) -> bool {
+    folder.root.join(LATCH).is_file()
+}
+
 /// Removes the latch. Docker makes its folder anew.
 pub fn unlatch(folder: &Folder) -> Result<()> {
-    let latch = folder.root.join(LATCH);
-    if latch.is_file() { files::remove(&latch) } else { Ok(()) }
+    if is_latched(folder) { files::remove(&folder.root.join(LATCH)) } else { Ok(()) }
 }
 
 fn drop_in(unit: &str) -> PathBuf {

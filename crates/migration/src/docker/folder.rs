@@ -73,14 +73,25 @@ impl Folder {
         self.root.join("volumes").join(name).join("_data")
     }
 
-    /// Adds the MAC addresses that the user asked for to an inspection.
-    pub fn add_mac_addresses(&self, container: &mut Container) {
+    /// Adds what an inspection does not tell: whether it is a task, and which MAC addresses the user asked for.
+    pub fn add_untold(&self, container: &mut Container) {
         let Ok(filed) = read_container(&self.container(&container.id)) else { return };
+        container.is_task = filed.is_task;
         for (network, endpoint) in filed.network_settings.networks {
             if let Some(inspected) = container.network_settings.networks.get_mut(&network) {
                 inspected.desired_mac_address = endpoint.desired_mac_address;
             }
         }
+    }
+
+    /// The name of a container that still runs. With `live-restore`, containers outlive their daemon. Blocks.
+    pub fn survivor(&self) -> Result<Option<String>> {
+        let runs = |folder: &PathBuf| {
+            let filed: Value = files::json(&folder.join("config.v2.json")).ok()?;
+            is_alive(filed["State"]["Pid"].as_i64()?, &files::name(folder))
+                .then(|| filed["Name"].as_str().unwrap_or_default().replace('/', ""))
+        };
+        Ok(files::list(&self.root.join("containers"))?.iter().find_map(runs))
     }
 
     /// Reads what a stopped Docker has. Blocks.
@@ -93,10 +104,9 @@ impl Folder {
                 Err(error) => docker.unreadable.push((files::name(&folder), chain(&error))),
             }
         }
-        if let Some(alive) = docker.containers.iter().find(|container| container.state.pid > 0) {
+        if let Some(name) = self.survivor()? {
             return Err(Error::Refused(format!(
-                "Docker is stopped, but its container {} runs on: start Docker, so that it can be asked to stop it",
-                alive.name()
+                "Docker is stopped, but its container {name} runs on: start Docker, so that it can be asked to stop it"
             )));
         }
         // A Docker sees only the containers of its present store.
@@ -169,18 +179,18 @@ fn owner(file: &std::fs::Metadata) -> u32 {
     std::os::unix::fs::MetadataExt::uid(file)
 }
 
+/// Whether a process is that of a container. After a crash of the machine, the number is somebody else's.
+fn is_alive(pid: i64, container: &str) -> bool {
+    std::fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|cgroups| cgroups.contains(container))
+}
+
 fn read_container(folder: &Path) -> Result<Container> {
     let path = folder.join("config.v2.json");
     let (mut container, filed): (Container, Filed) = (files::json(&path)?, files::json(&path)?);
     container.host_config = files::json(&folder.join("hostconfig.json"))?;
     container.state.status = filed.status(&container);
     container.mounts = filed.mount_points.into_values().collect();
-    // With `live-restore`, a container outlives its daemon. After a crash of the machine, the number is somebody else's.
-    let cgroups =
-        std::fs::read_to_string(format!("/proc/{}/cgroup", container.state.pid)).unwrap_or_default();
-    if !cgroups.contains(&container.id) {
-        container.state.pid = 0;
-    }
+    container.state.pid = 0;
     Ok(container)
 }
 

@@ -3,7 +3,7 @@
 use super::Planner;
 use crate::docker::Container;
 use gantry_api::config::{self, EndpointSettings};
-use gantry_api::migration::Kind;
+use gantry_api::migration::{Item, Kind};
 use gantry_engine::{Containers, ImportRequest, StateView};
 use gantry_model::container::{ContainerStatus, IpcMode, Log, NetworkMode, PidMode, ReadOnlyDepth, Spec};
 use gantry_model::digest::ImageId;
@@ -60,6 +60,10 @@ impl<'p> Planner<'p> {
     pub(super) fn containers(&mut self) {
         let (mut clock, mut healthy_at) = (self.stopping(), BTreeMap::new());
         for container in in_order(&self.docker.containers) {
+            if container.is_passing() {
+                self.passing(container);
+                continue;
+            }
             let mut notes = Vec::new();
             let moved = self.translate(container, &mut notes);
             let verdict = moved.as_ref().map(|moved| action(container, moved)).map_err(String::clone);
@@ -80,11 +84,45 @@ impl<'p> Planner<'p> {
         }
     }
 
+    /// A container that runs with `--rm` can neither be taken over nor stay.
+    fn passing(&mut self, container: &Container) {
+        let name = container.name();
+        let is_anonymous = |volume: &str| ContainerId::parse(volume).is_ok();
+        let action = match (
+            container.volumes().any(|mount| is_anonymous(&mount.name)),
+            self.request.skip.iter().find(|skipped| *skipped == name),
+        ) {
+            (false, Some(skipped)) => {
+                self.skipped.insert(skipped);
+                "stopped, and so removed"
+            }
+            (has_data, skipped) => {
+                self.skipped.extend(skipped.map(String::as_str));
+                let advice = if has_data {
+                    "its anonymous volumes, too. Stop it yourself".to_owned()
+                } else {
+                    format!("--skip {name} lets that happen")
+                };
+                self.obstacle(format!(
+                    "container {name}: it runs with --rm, so Docker removes it when it stops; {advice}"
+                ));
+                "can't be taken over"
+            }
+        };
+        self.work.plan.items.push(Item {
+            kind: Kind::Container,
+            name: name.to_owned(),
+            size: None,
+            action: action.to_owned(),
+            away: None,
+        });
+    }
+
     /// Seconds until Docker has ended. It waits for tasks that ignore their stop signal. Other such containers are stopped before
     /// anything is away.
     pub(super) fn stopping(&self) -> f64 {
         let deaf =
-            self.docker.containers.iter().filter(|container| container.is_task() && container.state.is_deaf);
+            self.docker.containers.iter().filter(|container| container.is_task && container.state.is_deaf);
         STOPPING + deaf.map(|task| task.config.stop_timeout.unwrap_or(GRACE)).max().unwrap_or(0).max(0) as f64
     }
 
@@ -99,13 +137,8 @@ impl<'p> Planner<'p> {
         }
         self.refer_to_others(container, &mut spec)?;
         self.adjust(container, &mut spec, notes);
-        let is_volume =
-            |mount: &&crate::docker::MountPoint| !mount.name.is_empty() && mount.r#type != "image";
-        let volumes = container
-            .mounts
-            .iter()
-            .filter(is_volume)
-            .map(|mount| (mount.destination.clone(), mount.name.clone()));
+
+        let volumes = container.volumes().map(|mount| (mount.destination.clone(), mount.name.clone()));
         let mut request = ImportRequest {
             id: ContainerId::parse(&container.id).map_err(|error| chain(&error))?,
             name: container.name().to_owned(),
@@ -142,10 +175,6 @@ impl<'p> Planner<'p> {
         let hindrances = [
             (self.here.containers.contains(container.name()), "Gantry has a container of this name"),
             (self.here.containers.contains(&container.id), "Gantry has a container with its id"),
-            (
-                container.host_config.auto_remove && container.state.pid > 0,
-                "it runs with --rm, so Docker removes it when it stops",
-            ),
             (
                 matches!(container.state.status, ContainerStatus::Dead | ContainerStatus::Removing),
                 "Docker has begun to remove it",
@@ -202,6 +231,8 @@ impl<'p> Planner<'p> {
 
     /// Removes what Docker has filled in and a client may not ask for, and what Gantry lacks but the container can do without.
     fn adjust(&self, container: &Container, spec: &mut Spec, notes: &mut Vec<String>) {
+        // An image that was made of a task has these, and they would make the container look like one.
+        spec.program.labels.retain(|key, _| !key.starts_with("com.docker.swarm."));
         let shares_network = matches!(spec.network, NetworkMode::Container(_));
         if shares_network || spec.host_uts {
             spec.hostname.clear();
@@ -355,7 +386,7 @@ fn in_order(all: &[Container]) -> Vec<&Container> {
         seen: &mut BTreeSet<&'c str>,
         order: &mut Vec<&'c Container>,
     ) {
-        if container.is_task() || !seen.insert(&container.id) {
+        if container.is_task || !seen.insert(&container.id) {
             return;
         }
         let spec = config::spec(container.config.clone(), container.host_config.clone(), ReadOnlyDepth::All)

@@ -6,9 +6,13 @@ use gantry_model::container::NetworkMode;
 use gantry_model::error::chain;
 use gantry_model::network::{Ipam, Network, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
+use gantry_network::options::{HOST_IP, ICC};
 
 /// Docker makes these for itself.
 const PREDEFINED: [&str; 4] = ["bridge", "host", "none", "docker_gwbridge"];
+
+/// Options of the default network that keep others out: each with its usual value, and the daemon's setting for it.
+const GUARDS: [(&str, &str, &str); 2] = [(HOST_IP, "0.0.0.0", "ip"), (ICC, "true", "icc")];
 
 fn subnets(spec: &NetworkSpec) -> impl Iterator<Item = Subnet> {
     spec.subnets().map(|(subnet, _)| subnet)
@@ -69,6 +73,16 @@ impl Planner<'_> {
         let (Some(mut theirs), Some(ours)) = (find(&self.docker.networks), find(&self.here.networks)) else {
             return;
         };
+        for (option, usual, setting) in GUARDS {
+            let value =
+                |spec: &NetworkSpec| spec.options.get(option).cloned().unwrap_or_else(|| usual.to_owned());
+            if value(&theirs) != usual && value(&ours) != value(&theirs) {
+                self.obstacle(format!(
+                    "Docker guards its default network with {setting}={}: give Gantry the same setting",
+                    value(&theirs)
+                ));
+            }
+        }
         theirs.ipam.config.retain(|config| {
             Subnet::parse(&config.subnet).is_ok_and(|subnet| subnet.family() == IpFamily::V4)
         });

@@ -122,6 +122,31 @@ fn the_default_network_makes_room_unless_it_is_in_use() {
 }
 
 #[test]
+fn ports_that_docker_keeps_private_do_not_become_public() {
+    let mut docker = docker(Vec::new());
+    docker.networks[0]
+        .spec
+        .options
+        .insert(gantry_network::options::HOST_IP.to_owned(), "127.0.0.1".to_owned());
+    assert!(plan(&docker).plan.obstacles[0].contains("ip=127.0.0.1"));
+}
+
+#[test]
+fn what_is_skipped_keeps_its_data() {
+    let name = Digest::of(b"anonymous").hex();
+    let skipping = |auto_remove: bool| {
+        let mut user = container("db", 0, json!({"HostConfig": {"AutoRemove": auto_remove}}));
+        user.mounts = read(json!([{"Type": "volume", "Name": name, "Destination": "/data"}]));
+        let docker =
+            Inventory { volumes: read(json!([{"Name": name, "Driver": "local"}])), ..docker(vec![user]) };
+        make(&docker, &here(), &Request { skip: vec!["db".to_owned()], ..Request::default() })
+    };
+    let work = skipping(false);
+    assert!(work.plan.obstacles.is_empty() && work.volumes.is_empty() && work.leaves_some);
+    assert!(skipping(true).plan.obstacles[0].contains("its anonymous volumes, too"));
+}
+
+#[test]
 fn shared_layers_count_once_and_must_fit() {
     let mut docker = docker(Vec::new());
     docker.images = vec![
