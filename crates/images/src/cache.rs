@@ -18,11 +18,12 @@ use tokio::io::AsyncRead;
 use crate::catalog::{Change, ImageRecord, LayerRef, StepRecord};
 use crate::client::{Access, Client, Registries, RegistryAuth};
 use crate::error::{Error, Result};
+use crate::lease::Lease;
 use crate::oci::{
     CachedStep, Descriptor, ImageConfig, MAX_MANIFEST, OCI_CONFIG, RootFs, RunConfig, chain_ids,
 };
 use crate::progress::ProgressSink;
-use crate::store::{Lease, Store};
+use crate::store::Store;
 
 /// A folder of blobs outside this node.
 pub trait Folder: Send + Sync {
@@ -94,7 +95,8 @@ impl Store {
 
     /// Packs the results of these steps as a cache. Steps that are forgotten meanwhile are left out. Blocks.
     pub fn pack_cache(self: &Arc<Self>, keys: &[Digest]) -> Result<PackedCache> {
-        let lease = self.lease();
+        let lease = self.narrow_lease();
+        lease.claim(keys.iter().copied());
         // Only the folder or registry needs the documents.
         lease.collect_after();
         let (mut layers, mut steps, mut changes) = (Vec::new(), Vec::new(), Vec::new());
@@ -141,6 +143,7 @@ impl Store {
             tagged: None,
             parent: None,
             statements: None,
+            remote: Default::default(),
         };
         Ok(PackedCache { store: Arc::clone(self), config, record, _lease: lease })
     }

@@ -412,6 +412,7 @@ mod tests {
             tagged: Some(Timestamp::UNIX_EPOCH),
             parent: Some(image),
             statements: None,
+            remote: Default::default(),
         };
         let name = |text: &str| text.parse::<Reference>().expect("a name");
         let pin = name("app").with_digest(digest("manifest"));

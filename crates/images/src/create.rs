@@ -317,6 +317,7 @@ impl Store {
             tagged: None,
             parent,
             statements: self.keep_statements(&id, statements)?,
+            remote: Default::default(),
         };
         let id = ImageId::new(id);
         self.put_image(id, record, name)?;
@@ -356,9 +357,10 @@ impl Store {
             let tagged = known.and_then(|known| known.tagged);
             let stored = known.map_or(record.stored, |known| known.stored);
             let tagged = if name.is_some() { Some(Timestamp::now()) } else { tagged };
+            let remote = known.map(|known| known.remote.clone()).unwrap_or_default();
             let known = known.and_then(|known| known.statements.clone());
             let statements = record.statements.clone().or(known);
-            let record = ImageRecord { tagged, stored, statements, ..record };
+            let record = ImageRecord { tagged, stored, statements, remote, ..record };
             let mut changes = vec![Change::PutImage(id.digest(), Box::new(record))];
             if let Some(name) = name.filter(|name| name.digest().is_none()) {
                 // Only the name counts here: the other changes come from the old record in the state.

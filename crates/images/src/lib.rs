@@ -4,7 +4,7 @@
 //! them into trees, and [`pack`] does the reverse. [`layer`] joins download, hashes and unpacking in one
 //! pass. [`catalog`] records what exists. [`store`] ties them together and collects garbage. [`rootfs`] and
 //! [`changes`] serve containers, and [`steps`] serves builds. [`images`] finds, tags and removes images, and [`client`] speaks to
-//! registries. [`statement`] keeps what is stated about images, and sends it along.
+//! registries. [`statement`] keeps what is stated about images, and sends it along. [`eviction`] makes room on the disk.
 
 pub mod artifact;
 pub mod cache;
@@ -14,9 +14,11 @@ pub mod client;
 pub mod content;
 pub mod create;
 pub mod error;
+pub mod eviction;
 pub mod images;
 mod inherit;
 pub mod layer;
+mod lease;
 pub mod load;
 pub mod oci;
 pub mod pack;

@@ -329,6 +329,7 @@ impl Store {
             tagged: None,
             parent: None,
             statements: None,
+            remote: Default::default(),
         };
         let image = ImageId::new(config.digest);
         self.put_image(image, record.clone(), None)?;

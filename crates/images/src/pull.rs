@@ -77,7 +77,8 @@ impl Store {
         progress: Arc<dyn ProgressSink>,
     ) -> Result<Pulled> {
         let reference = reference.clone().with_default_tag();
-        let _lease = self.lease();
+        // What one mirror has given stays for the next one.
+        let _lease = self.narrow_lease();
         let text = format!("Pulling from {}", reference.path());
         progress.report(Progress::Message { id: Some(reference.selector()), text });
         let pulled = self.pull_from_any(&reference, options, &progress).await?;
@@ -150,11 +151,13 @@ impl Store {
         options: &PullOptions,
         progress: &Arc<dyn ProgressSink>,
     ) -> Result<(Pulled, String)> {
+        let lease = self.narrow_lease();
         let selector = reference.selector();
         let top = client.manifest(&selector).await?;
         let platform = options.platform.clone().unwrap_or_else(Platform::host);
         let (fetched, manifest) = self.choose(&client, reference, &top, &platform).await?;
         check_is_image(reference, &manifest)?;
+        lease.claim([top.digest, fetched.digest, manifest.config.digest]);
         let (config, raw) = self.fetch_config(&client, reference, &manifest).await?;
         check_layers(reference, &manifest, &config)?;
         if manifest_is_direct(&top, &fetched)
@@ -168,12 +171,20 @@ impl Store {
         }
         let client = Arc::new(client);
         let manifest = with_sizes(&client, manifest).await?;
+        let pairs = manifest.layers.iter().cloned().zip(config.rootfs.diff_ids.iter().copied());
+        let wanted: Vec<LayerRef> = pairs.map(|(blob, diff_id)| LayerRef { blob, diff_id }).collect();
+        self.make_room(&lease, &wanted).await;
         let layers = self.pull_layers(client, reference, &manifest, &config, progress).await?;
         let runs_here = runs(&Platform::host(), &config);
         let pulled =
             Finished { reference: reference.clone(), top, fetched, manifest, raw, layers, runs_here };
         let store = Arc::clone(self);
-        blocking("recording the image", move || store.finish(pulled)).await
+        blocking("recording the image", move || {
+            // The pull may be given up meanwhile.
+            let _lease = lease;
+            store.finish(pulled)
+        })
+        .await
     }
 
     /// Asks a registry what a name leads to, without pulling it (`docker manifest`, services that are pinned
@@ -332,6 +343,7 @@ impl Store {
             tagged: Some(Timestamp::now()),
             parent: None,
             statements: None,
+            remote: Default::default(),
         };
         let reference = &done.reference;
         let blobs: Vec<Digest> = done.manifest.layers.iter().map(|layer| layer.digest).collect();
@@ -348,7 +360,9 @@ impl Store {
             let parent = known.and_then(|known| known.parent);
             let stored = known.map_or(record.stored, |known| known.stored);
             let statements = known.and_then(|known| known.statements.clone());
-            let record = ImageRecord { parent, stored, statements, ..record.clone() };
+            let mut remote = known.map(|known| known.remote.clone()).unwrap_or_default();
+            remote.insert(name.familiar());
+            let record = ImageRecord { parent, stored, statements, remote, ..record.clone() };
             let mut changes = vec![Change::PutImage(id, Box::new(record))];
             changes.extend(lead(state, &pin, &images));
             if name != &pin {

@@ -12,7 +12,7 @@ use gantry_model::reference::Reference;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::catalog::{ImageRecord, SOON};
+use crate::catalog::{Change, ImageRecord, SOON};
 use crate::client::{Access, Client, ClientError, Registries, RegistryAuth, Upload, pause_after};
 use crate::error::{Error, Result};
 use crate::oci::{Descriptor, MAX_MANIFEST, OCI_INDEX};
@@ -49,7 +49,7 @@ impl Store {
         progress: Arc<dyn ProgressSink>,
     ) -> Result<Pushed> {
         let reference = reference.clone().with_default_tag();
-        let _lease = self.lease();
+        let lease = self.narrow_lease();
         let name = reference.to_string();
         let images = match platform {
             Some(platform) => vec![self.for_platform(&name, platform)?],
@@ -58,6 +58,7 @@ impl Store {
                 self.catalog.read().images_of(&reference)
             }
         };
+        lease.claim(images.iter().map(ImageId::digest));
         let text = format!("The push refers to repository [{}]", reference.name());
         progress.report(Progress::Message { id: None, text });
         let mut packed = Vec::new();
@@ -88,6 +89,12 @@ impl Store {
             let mut changes = source_changes(state, &blobs, &reference.name());
             if images.iter().all(|image| state.images.contains_key(&image.digest())) {
                 changes.extend(lead(state, &reference.with_digest(digest), &images));
+            }
+            for (id, known) in images.iter().filter_map(|id| state.images.get_key_value(&id.digest())) {
+                let mut record = Box::new(known.clone());
+                if record.remote.insert(reference.familiar()) {
+                    changes.push(Change::PutImage(*id, record));
+                }
             }
             Ok::<_, Error>((changes, ()))
         })?;

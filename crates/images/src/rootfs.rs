@@ -37,7 +37,8 @@ impl Store {
     /// are unpacked again. Blocks on the disk. `container` must be 64 hex digits.
     pub fn prepare_rootfs(self: &Arc<Self>, container: &str, image: &ImageId) -> Result<Rootfs> {
         check_id(container)?;
-        let _lease = self.lease();
+        let lease = self.narrow_lease();
+        lease.claim([image.digest()]);
         let chain = self.durable_chain(image)?;
         if self.catalog.read().containers.contains_key(container) {
             return Err(Error::RootfsExists(container.to_owned()));
@@ -94,7 +95,8 @@ impl Store {
     /// Protects the layers of another image that a container mounts, until its root file system is removed.
     /// Blocks.
     pub fn hold_image(self: &Arc<Self>, container: &str, image: &ImageId) -> Result<()> {
-        let _lease = self.lease();
+        let lease = self.narrow_lease();
+        lease.claim([image.digest()]);
         let chain = self.durable_chain(image)?;
         self.catalog.change(|state| {
             let known = state.containers.get(container).cloned();

@@ -12,10 +12,11 @@ use tokio::sync::mpsc;
 
 use crate::catalog::ImageRecord;
 use crate::error::{Error, Result};
+use crate::lease::Lease;
 use crate::load::ArchivedImage;
 use crate::oci::{Descriptor, Index, OCI_INDEX};
 use crate::pack::{PackError, write_file, write_folder, write_head, write_padding};
-use crate::store::{Lease, Store};
+use crate::store::Store;
 
 const LAYOUT: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
 
@@ -73,9 +74,13 @@ impl Store {
         known: BTreeSet<Digest>,
         lease: Lease,
     ) -> mpsc::Receiver<io::Result<Bytes>> {
+        // The reader may take long, so everything else may be evicted from now on.
+        let narrow = self.narrow_lease();
+        narrow.claim(chosen.iter().flatten().map(|chosen| chosen.id.digest()));
+        drop(lease);
         let store = Arc::clone(self);
         in_pieces(move |out| {
-            let _lease = lease;
+            let _lease = narrow;
             let written = store.write_archive(&chosen, &known, out);
             written.map_err(|error| io::Error::other(gantry_model::error::chain(&error)))
         })

@@ -17,10 +17,11 @@ use jiff::Timestamp;
 
 use crate::catalog::{Change, ImageRecord, LATER, LayerRecord, LayerRef, StepRecord, chain_of};
 use crate::error::{Error, Result};
+use crate::lease::{Lease, Reach};
 use crate::oci::{Descriptor, ImageConfig, OCI_LAYER};
 use crate::plain;
 use crate::statement::Statements;
-use crate::store::{Lease, Store, set_plain_mode};
+use crate::store::{Store, lock, set_plain_mode};
 
 /// Keeps everything in the store from being collected, as long as a build needs layers that no record names. When it is
 /// dropped, the build's steps become durable in the background.
@@ -72,13 +73,18 @@ const PRECISION: i64 = 60;
 impl Store {
     /// Keeps the collector away until the hold is dropped.
     pub fn hold(self: &Arc<Self>) -> Hold {
-        Hold { store: Arc::clone(self), _lease: self.lease() }
+        Hold { store: Arc::clone(self), _lease: Lease::new(self, Reach::Builds) }
     }
 
     /// The layers of an image, lowest first, all of them unpacked. Blocks.
     pub fn layers_of(self: &Arc<Self>, image: &ImageId) -> Result<Vec<LayerRef>> {
+        lock(&self.leases).claim_for_builds(image.digest(), &[]);
         self.whole_chain(image)?;
-        Ok(self.image(image)?.record.layers)
+        self.note_image_use(image, Timestamp::now());
+        let layers = self.image(image)?.record.layers;
+        // The user may remove the image, and then the layers are still needed.
+        lock(&self.leases).claim_for_builds(image.digest(), &layers);
+        Ok(layers)
     }
 
     /// The folders of these layers, topmost first; never empty.
@@ -105,16 +111,17 @@ impl Store {
         key: Digest,
         description: String,
     ) -> Result<StepRecord> {
-        let _lease = self.lease();
+        let _lease = Lease::new(self, Reach::Builds);
         self.trash.discard(&draft.work())?;
         let plain::Described { diff_id, size, bytes } = plain::describe(&draft.upper())?;
         let layer = LayerRef { blob: Descriptor::new(OCI_LAYER, diff_id, size), diff_id };
         let layers: Vec<LayerRef> = below.iter().chain([&layer]).cloned().collect();
         let chain = chain_of(&layers).pop().unwrap_or(diff_id);
+        lock(&self.leases).claim_for_builds(key, &layers);
         let record = StepRecord::new(layers, description, bytes);
         let mut changes = vec![Change::PutStep(key, record.clone())];
         let chain_lock = self.chain_lock(&chain);
-        let _guard = crate::store::lock(&chain_lock);
+        let _guard = lock(&chain_lock);
         if !self.catalog.read().layers.contains_key(&chain) {
             self.place_layer(&draft.folder, &chain)?;
             changes.push(Change::PutLayer(chain, LayerRecord { diff_id, size: bytes }));
@@ -130,8 +137,10 @@ impl Store {
 
     /// The result of a step with this key, if all of its layers still exist.
     pub fn step(&self, key: &Digest) -> Option<StepRecord> {
+        let mut leases = lock(&self.leases);
         let state = self.catalog.read();
         let record = state.steps.get(key)?;
+        leases.claim_for_builds(*key, &record.layers);
         record.chain().iter().all(|chain| state.layers.contains_key(chain)).then(|| record.clone())
     }
 

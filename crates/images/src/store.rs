@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
 
 use gantry_model::digest::{Digest, ImageId};
@@ -28,8 +28,10 @@ use gantry_model::reference::Reference;
 use crate::catalog::{Catalog, Change, ImageRecord, LATER, LayerRecord, LayerRef, State};
 use crate::content::{ContentStore, random_name};
 use crate::error::{Error, Result};
+use crate::eviction::Room;
 use crate::inherit::keep_list;
 use crate::layer::{Expected, UnpackedLayer, take_layer};
+use crate::lease::{Lease, Leases, Reach};
 use crate::trash::Trash;
 use crate::unpack::Limits;
 
@@ -44,7 +46,8 @@ pub struct Store {
     pub(crate) catalog: Catalog,
     pub(crate) trash: Trash,
     pub(crate) limits: Limits,
-    leases: Mutex<Leases>,
+    pub(crate) leases: Mutex<Leases>,
+    pub(crate) room: OnceLock<Arc<dyn Room>>,
     /// Held by a task over a whole download.
     downloads: Locks<tokio::sync::Mutex<()>>,
     /// Held by a thread while it unpacks. This is not tokio's lock, which panics when a thread of the runtime
@@ -69,46 +72,6 @@ impl<L: Default> Locks<L> {
         let fresh = Arc::new(L::default());
         locks.insert(*digest, Arc::downgrade(&fresh));
         fresh
-    }
-}
-
-#[derive(Debug, Default)]
-struct Leases {
-    held: usize,
-    wanted: bool,
-}
-
-/// While a lease is held, nothing is collected, because no record names work in progress yet.
-#[derive(Debug)]
-pub(crate) struct Lease(Arc<Store>);
-
-impl Lease {
-    /// Asks for a collection when the last lease is gone, because the work leaves something that nobody
-    /// needs.
-    pub fn collect_after(&self) {
-        lock(&self.0.leases).wanted = true;
-    }
-}
-
-impl Drop for Lease {
-    fn drop(&mut self) {
-        let collect = {
-            let mut leases = lock(&self.0.leases);
-            leases.held -= 1;
-            leases.held == 0 && std::mem::take(&mut leases.wanted)
-        };
-        if collect {
-            let store = Arc::clone(&self.0);
-            // The holder may be an async task, whose thread must not wait for the disk.
-            std::thread::spawn(move || {
-                if let Err(error) = store.collect() {
-                    tracing::warn!(
-                        error = gantry_model::error::chain(&error),
-                        "collection of unused layers and blobs"
-                    );
-                }
-            });
-        }
     }
 }
 
@@ -143,8 +106,9 @@ impl Store {
         let content = ContentStore::open(&dir)?;
         content.expire_partials(SystemTime::now() - PARTIAL_LIFE)?;
         let catalog = Catalog::open(&dir.join("catalog.redb"))?;
-        let (leases, downloads, chains) = Default::default();
-        let store = Store { dir, content, catalog, trash, limits, leases, downloads, chains, _lock: guard };
+        let (leases, room, downloads, chains) = Default::default();
+        let store =
+            Store { dir, content, catalog, trash, limits, leases, room, downloads, chains, _lock: guard };
         store.check()?;
         // Layers and blobs of an interrupted pull are kept as long as its last part.
         store.collect_older(Some(SystemTime::now() - PARTIAL_LIFE))?;
@@ -183,8 +147,12 @@ impl Store {
 
     /// Keeps the collector away until the lease is dropped.
     pub(crate) fn lease(self: &Arc<Self>) -> Lease {
-        lock(&self.leases).held += 1;
-        Lease(Arc::clone(self))
+        Lease::new(self, Reach::All)
+    }
+
+    /// The same for work that claims what it relies on. Everything else may be evicted meanwhile.
+    pub(crate) fn narrow_lease(self: &Arc<Self>) -> Lease {
+        Lease::new(self, Reach::Claimed)
     }
 
     /// The lock of one blob that is being fetched. The second caller finds what the first has fetched.
@@ -285,7 +253,7 @@ impl Store {
     }
 
     /// The same for what is older than a time.
-    fn collect_older(&self, than: Option<SystemTime>) -> Result<u64> {
+    pub(crate) fn collect_older(&self, than: Option<SystemTime>) -> Result<u64> {
         let is_old =
             |stored: Option<SystemTime>| than.is_none_or(|than| stored.is_none_or(|time| time < than));
         let is_old_layer = |chain: &Digest| {
@@ -296,7 +264,7 @@ impl Store {
         // with the one that was made of it.
         let leases = loop {
             let mut leases = lock(&self.leases);
-            if leases.held > 0 {
+            if leases.are_held() {
                 leases.wanted = true;
                 return Ok(0);
             }
@@ -340,7 +308,7 @@ impl Store {
     /// progress, because that may be resuming them. Returns how many bytes were removed.
     pub(crate) fn discard_partials(&self) -> Result<u64> {
         let leases = lock(&self.leases);
-        if leases.held > 0 {
+        if leases.are_held() {
             return Ok(0);
         }
         let freed = self.content.partials_size()?;
@@ -486,13 +454,13 @@ pub(crate) fn forget_image(state: &State, image: ImageId) -> Vec<Change> {
 }
 
 /// What images and containers need.
-struct Live {
-    chains: std::collections::HashSet<Digest>,
-    blobs: std::collections::HashSet<Digest>,
+pub(crate) struct Live {
+    pub chains: std::collections::HashSet<Digest>,
+    pub blobs: std::collections::HashSet<Digest>,
 }
 
 impl Live {
-    fn of(state: &State) -> Live {
+    pub fn of(state: &State) -> Live {
         let mut live = Live { chains: Default::default(), blobs: Default::default() };
         for (id, record) in &state.images {
             live.chains.extend(record.chain());

@@ -19,7 +19,15 @@ use crate::content::{ContentError, io_error, random_name};
 #[derive(Debug)]
 pub struct Trash {
     folder: PathBuf,
-    wake: Mutex<Sender<PathBuf>>,
+    wake: Mutex<Sender<Order>>,
+}
+
+/// What the thread is told.
+#[derive(Debug)]
+enum Order {
+    Delete(PathBuf),
+    /// Answer when the earlier orders are done.
+    Tell(Sender<()>),
 }
 
 impl Trash {
@@ -30,7 +38,7 @@ impl Trash {
         for entry in fs::read_dir(&folder).map_err(io_error("list", &folder))? {
             let path = entry.map_err(io_error("list", &folder))?.path();
             // The receiver is still here, so sending cannot fail.
-            let _ = wake.send(path);
+            let _ = wake.send(Order::Delete(path));
         }
         let spawned =
             std::thread::Builder::new().name("image-trash".to_owned()).spawn(move || empty(&orders));
@@ -45,22 +53,38 @@ impl Trash {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             other => other.map_err(io_error("move to the trash", path))?,
         }
-        let wake = self.wake.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        // Without the thread it stays for the next start.
-        let _ = wake.send(target);
+        self.order(Order::Delete(target));
         Ok(())
+    }
+
+    /// Waits until all that was discarded so far is deleted.
+    pub fn await_empty(&self) {
+        let (tell, told) = channel();
+        self.order(Order::Tell(tell));
+        let _ = told.recv();
+    }
+
+    fn order(&self, order: Order) {
+        let wake = self.wake.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        // Without the thread, the trash stays for the next start.
+        let _ = wake.send(order);
     }
 }
 
 /// Everybody else comes first. With this nice value the thread still gets a tenth of a busy processor.
 const NICE: i32 = 10;
 
-fn empty(orders: &Receiver<PathBuf>) {
+fn empty(orders: &Receiver<Order>) {
     // Without the right to change it, the thread works as before.
     let _ = set_scheduler(SchedulerAttributes { nice: NICE, ..SchedulerAttributes::default() });
-    for path in orders {
-        if let Err(error) = delete(&path) {
-            tracing::warn!(%error, path = %path.display(), "stays in the trash until the next start");
+    for order in orders {
+        match order {
+            Order::Tell(waiting) => drop(waiting.send(())),
+            Order::Delete(path) => {
+                if let Err(error) = delete(&path) {
+                    tracing::warn!(%error, path = %path.display(), "stays in the trash until the next start");
+                }
+            }
         }
     }
 }

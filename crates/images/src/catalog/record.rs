@@ -1,6 +1,6 @@
 //! The records of the catalog, as they are written into it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::digest::{Digest, ImageId};
 use jiff::Timestamp;
@@ -37,6 +37,9 @@ pub struct ImageRecord {
     /// What is stated about it: blobs, by their kind. `None` in a new record leaves what is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statements: Option<BTreeMap<String, Digest>>,
+    /// The familiar names by which it was pulled or pushed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub remote: BTreeSet<String>,
 }
 
 impl ImageRecord {

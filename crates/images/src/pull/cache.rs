@@ -95,8 +95,10 @@ impl Store {
         progress: &Arc<dyn ProgressSink>,
     ) -> Result<Option<StepRecord>> {
         let Some((step, layer)) = cache.steps.get(key) else { return Ok(None) };
-        let _lease = self.lease();
+        let lease = self.narrow_lease();
         let layers: Vec<LayerRef> = below.iter().chain([layer]).cloned().collect();
+        crate::store::lock(&self.leases).claim_for_builds(*key, &layers);
+        self.make_room(&lease, &layers).await;
         let chain = chain_of(&layers);
         let Some(last) = chain.last().copied() else { return Ok(None) };
         match &cache.place {
