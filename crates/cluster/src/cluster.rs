@@ -9,10 +9,12 @@ use crate::config::{ClusterConfig, LocalInfo, LocalNodeState};
 use crate::error::{Error, Result};
 use crate::manager::Manager;
 use crate::manager::events::ClusterEvent;
+use crate::needs::{self, Needs};
 use crate::node::{Layout, Node, Settings};
 use crate::raft::store::RaftState;
 use gantry_model::node::NodeRole;
 use gantry_planner::State;
+use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio_util::sync::CancellationToken;
 
@@ -89,13 +91,18 @@ impl Cluster {
     /// managers for a leader, it is the state that this manager knows. The daemon uses it for filters and
     /// joins.
     pub async fn state(&self) -> Result<Arc<State>> {
-        let manager = self.manager()?;
-        manager.catch_up().await?;
-        let state = manager.store.read();
-        if state.cluster().is_none() {
-            return Err(Error::no_leader());
+        self.manager()?.current_state().await
+    }
+
+    /// Which of these images and volumes a service or a job may need again. Any node may ask.
+    pub async fn needs(&self, names: &BTreeSet<String>) -> Result<Needs> {
+        if names.is_empty() || matches!(self.slot(), Slot::Outside) {
+            return Ok(Needs::new());
         }
-        Ok(state)
+        match self.manager() {
+            Ok(manager) => Ok(needs::of(&*manager.current_state().await?, names)),
+            Err(_) => needs::ask(self.inside()?.agent().calls(), names).await,
+        }
     }
 
     /// The state as this manager knows it. It may be old, but nobody waits for it.

@@ -16,6 +16,7 @@ pub(crate) mod format;
 pub mod identity;
 pub(crate) mod leader;
 pub(crate) mod manager;
+pub mod needs;
 pub(crate) mod node;
 pub(crate) mod orders;
 pub(crate) mod raft;

@@ -34,6 +34,7 @@ use crate::rpc::listen;
 use crate::rpc::place::Listener;
 use crate::rpc::status::{error_of, is_transport, never_connected};
 use gantry_model::id::NodeId;
+use gantry_planner::State;
 use hub::Hub;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -144,7 +145,10 @@ impl Manager {
             .add_service(raft)
             .add_service(control)
             .add_service(dispatcher)
-            .add_service(proto::images_server::ImagesServer::new(images::ImagesService::new(executor)))
+            .add_service(proto::images_server::ImagesServer::new(images::ImagesService::new(
+                self.clone(),
+                executor,
+            )))
             .add_service(proto::tunnels_server::TunnelsServer::new(tunnels::TunnelsService::new(
                 self.clone(),
             )))
@@ -196,6 +200,12 @@ impl Manager {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+    }
+
+    /// The state after [`Manager::catch_up`].
+    pub async fn current_state(&self) -> Result<Arc<State>> {
+        self.catch_up().await?;
+        Some(self.store.read()).filter(|state| state.cluster().is_some()).ok_or_else(Error::no_leader)
     }
 
     async fn try_write(&self, request: &Request, deadline: Instant) -> Result<Outcome, Attempt> {

@@ -1,5 +1,7 @@
-//! Hands images of this node to other nodes. An application's images are built on one node and run on many.
+//! Hands images of this node to other nodes. An application's images are built on one node and run on many. Also
+//! tells nodes which of their images they should keep.
 
+use super::Manager;
 use crate::error::Error;
 use crate::executor::Executor;
 use crate::proto::images_server::Images;
@@ -12,13 +14,14 @@ use tonic::{Request, Response, Status};
 
 /// Answers requests for images.
 pub struct ImagesService {
+    manager: Manager,
     executor: Arc<dyn Executor>,
 }
 
 impl ImagesService {
     /// The service over the images of this node.
-    pub fn new(executor: Arc<dyn Executor>) -> Self {
-        Self { executor }
+    pub fn new(manager: Manager, executor: Arc<dyn Executor>) -> Self {
+        Self { manager, executor }
     }
 }
 
@@ -37,5 +40,14 @@ impl Images for ImagesService {
             Err(error) => Err(status(Error::internal(error.to_string()))),
         });
         Ok(Response::new(Box::pin(parts)))
+    }
+
+    async fn needed(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
+        status::subject(&request)?;
+        let failed = |error: serde_json::Error| status(Error::trouble("tell what services need", &error));
+        let names = serde_json::from_slice(&request.get_ref().data).map_err(failed)?;
+        let state = self.manager.current_state().await.map_err(status)?;
+        let data = serde_json::to_vec(&crate::needs::of(&state, &names)).map_err(failed)?;
+        Ok(Response::new(Payload { data }))
     }
 }
