@@ -47,6 +47,8 @@ pub struct EngineConfig {
     pub default_log_max_size: u64,
     /// Default number of log files that are kept for each container.
     pub default_log_max_file: u32,
+    /// Whether rotated log files are compressed by default.
+    pub default_log_compress: bool,
     /// Default ulimits of containers.
     pub default_ulimits: Vec<Ulimit>,
     /// Default security options, which those of a container override.
@@ -93,6 +95,7 @@ impl EngineConfig {
             default_log_driver: "json-file".to_owned(),
             default_log_max_size: 20 << 20,
             default_log_max_file: 5,
+            default_log_compress: true,
             default_ulimits: Vec::new(),
             default_security: SecurityOptions::default(),
             default_ipc: IpcMode::Private,

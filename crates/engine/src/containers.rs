@@ -161,6 +161,7 @@ impl Containers {
         ContainerView {
             id: record.id.clone(),
             name: record.name,
+            is_unnamed: record.is_unnamed,
             created: record.created,
             path: words.first().cloned().unwrap_or_default(),
             args: words.into_iter().skip(1).collect(),

@@ -26,7 +26,7 @@ pub(crate) struct Context {
     pub starts: Turns,
     /// Ends the engine's background work.
     pub closing: CancellationToken,
-    trash: Trash,
+    pub trash: Trash,
     /// The monitor's executable on its own read-only mount, so that a monitor need not protect itself at
     /// every start.
     _monitor: Option<OwnedFd>,

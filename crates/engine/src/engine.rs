@@ -61,6 +61,7 @@ impl Engine {
         );
         volumes.find(&kept.unreadable).await?;
         containers.reopen(kept.containers, kept.unreadable).await?;
+        processes.pack_logs();
         Ok(Engine { containers, processes, volumes, sandboxes, context })
     }
 
@@ -103,6 +104,11 @@ impl Engine {
     /// Publishes an event of another part of the node (images, networks, the daemon).
     pub fn publish(&self, event: Event) {
         self.context.publish(event);
+    }
+
+    /// Waits until the disk has the room of all containers and volumes that were removed. Blocks.
+    pub fn await_trash(&self) {
+        self.context.trash.await_empty();
     }
 
     /// Disk usage of containers and volumes.

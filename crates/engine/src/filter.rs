@@ -245,6 +245,7 @@ mod tests {
             platform: String::new(),
             mounts: Vec::new(),
             network: NetworkView { ports, ..NetworkView::default() },
+            is_unnamed: false,
             log_path: "/".into(),
             resolv_conf_path: "/".into(),
             hostname_path: "/".into(),

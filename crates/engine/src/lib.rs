@@ -18,7 +18,7 @@
 //! | `request`, `view`, `stats`, `events`, `config`, `error` | requests and answers |
 //!
 //! Tasks: each running container and exec has one that waits for its end, and so has each health check and
-//! each pending restart. A thread commits records. All of them end when [`Engine::close`] is called, but the
+//! each pending restart. One compresses logs, and a thread commits records. All of them end when [`Engine::close`] is called, but the
 //! containers keep running.
 
 mod cdi;
@@ -62,4 +62,4 @@ pub use request::*;
 pub use sandboxes::{Given, NetworkSource, Sandboxes};
 pub use stats::Stats;
 pub use view::*;
-pub use volumes::{Found, VolumeDriver, Volumes};
+pub use volumes::{Contents, Found, VolumeDriver, VolumeStock, Volumes};

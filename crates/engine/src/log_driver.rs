@@ -29,6 +29,15 @@ pub(crate) fn choose(log: &Log, defaults: &EngineConfig) -> Result<(LogChoice, V
     Ok((driver.choose(log, defaults)?, driver.warnings(&log.options)))
 }
 
+/// The words that Docker takes for yes and no.
+fn switch(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "t" | "true" => Some(true),
+        "0" | "f" | "false" => Some(false),
+        _ => None,
+    }
+}
+
 /// Discards the output.
 struct Nowhere;
 
@@ -75,13 +84,17 @@ impl LogDriver for JsonFile {
                 _ => return Err(parameter(format!("invalid log opt max-file: {text:?}; at least 1"))),
             },
         };
-        Ok(LogChoice::JsonFile { max_size, max_file })
+        let compress = match log.options.get("compress") {
+            None => defaults.default_log_compress,
+            Some(text) => switch(text)
+                .ok_or_else(|| parameter(format!("invalid log opt compress: {text:?}; true or false")))?,
+        };
+        Ok(LogChoice::JsonFile { max_size, max_file, compress })
     }
 
     fn warnings(&self, options: &Options) -> Vec<String> {
         // With these values, the options request the normal behaviour.
-        const ANYWAY: [(&str, &str); 6] = [
-            ("compress", "false"),
+        const ANYWAY: [(&str, &str); 5] = [
             ("mode", "blocking"),
             ("max-buffer-size", ""),
             ("tag", ""),
@@ -114,15 +127,22 @@ mod tests {
         assert!(matches!(read("none", "x", ""), Ok(LogChoice::None)));
         assert!(read("json-file", "max-size", "ten").is_err());
         assert!(read("json-file", "max-file", "0").is_err());
+        assert!(matches!(read("local", "max-file", "2"), Ok(LogChoice::JsonFile { compress: true, .. })));
+        assert!(matches!(
+            read("local", "compress", "False"),
+            Ok(LogChoice::JsonFile { compress: false, .. })
+        ));
+        assert!(read("json-file", "compress", "zstd").is_err());
         assert!(read("json-file", "colour", "red").is_err());
         assert!(read("splunk", "max-file", "1").is_err());
     }
 
     #[test]
     fn log_options_without_effect_are_told() {
-        let options = [("compress", "true"), ("mode", "blocking"), ("labels", "a"), ("max-size", "1m")];
+        let options =
+            [("compress", "true"), ("tag", "x"), ("mode", "blocking"), ("labels", "a"), ("max-size", "1m")];
         let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let log = Log { driver: "json-file".to_owned(), options };
-        assert_eq!(JsonFile.warnings(&log.options), ["log option compress=true has no effect"]);
+        assert_eq!(JsonFile.warnings(&log.options), ["log option tag=x has no effect"]);
     }
 }

@@ -29,4 +29,9 @@ impl Processes {
     pub(crate) fn new(context: Arc<Context>, directory: Arc<Directory>) -> Self {
         Self { context, directory, execs: Arc::default() }
     }
+
+    /// Starts the task that compresses rotated logs.
+    pub(crate) fn pack_logs(&self) {
+        tokio::spawn(logs::packing::regularly(Arc::clone(&self.context), Arc::clone(&self.directory)));
+    }
 }

@@ -32,6 +32,9 @@ pub(crate) struct Record {
     pub format: u32,
     pub id: ContainerId,
     pub name: String,
+    /// Whether the engine has made the name up.
+    #[serde(default)]
+    pub is_unnamed: bool,
     pub created: Timestamp,
     pub image_id: String,
     pub platform: String,
@@ -69,6 +72,7 @@ impl Record {
             format: FORMAT,
             id,
             name,
+            is_unnamed: false,
             created: Timestamp::now(),
             image_id: String::new(),
             platform: "linux".to_owned(),
@@ -123,7 +127,13 @@ pub(crate) enum LogChoice {
     /// It is discarded.
     None,
     /// Docker's json-file format, with rotation.
-    JsonFile { max_size: u64, max_file: u32 },
+    JsonFile {
+        max_size: u64,
+        max_file: u32,
+        /// Never for a container of an older version, whose monitor does not rotate compressed files.
+        #[serde(default)]
+        compress: bool,
+    },
 }
 
 /// The record of a volume.
@@ -139,6 +149,9 @@ pub(crate) struct VolumeRecord {
     /// The container for which it was created, and with which it is removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// When its last container let go of it, if it was created for a container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub released: Option<Timestamp>,
 }
 
 /// In older records, `local` was the only driver.
@@ -378,6 +391,7 @@ mod tests {
             labels: BTreeMap::new(),
             options: BTreeMap::new(),
             anonymous: false,
+            released: None,
             owner: None,
         };
         {

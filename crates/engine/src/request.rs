@@ -387,6 +387,8 @@ pub struct VolumeView {
     pub options: BTreeMap<String, String>,
     /// Whether the engine created it for a container that named no volume.
     pub anonymous: bool,
+    /// When its last container let go of it, if it was created for a container.
+    pub released: Option<Timestamp>,
 }
 
 /// The request to create a volume.

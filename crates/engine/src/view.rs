@@ -15,6 +15,8 @@ pub struct ContainerView {
     pub id: ContainerId,
     /// Name, without the leading slash.
     pub name: String,
+    /// Whether the engine has made the name up.
+    pub is_unnamed: bool,
     /// When it was created.
     pub created: Timestamp,
     /// Executable of its process.
@@ -77,6 +79,11 @@ pub struct StateView {
 }
 
 impl StateView {
+    /// When it last started or ended.
+    pub(crate) fn last_change(&self) -> Option<Timestamp> {
+        self.started_at.max(self.finished_at)
+    }
+
     /// Whether its process exists (running or paused). Docker's clients expect that restarting counts as
     /// running.
     pub fn alive(&self) -> bool {
@@ -181,6 +188,11 @@ pub struct NetworkView {
 }
 
 impl ContainerView {
+    /// When it was created, started or ended, whichever was last.
+    pub fn last_use(&self) -> Timestamp {
+        self.state.last_change().map_or(self.created, |time| time.max(self.created))
+    }
+
     /// Whether it was killed, or could not start, because the node's lease had run out.
     pub fn has_lost_lease(&self) -> bool {
         self.spec.leased && self.state.error.ends_with(gantry_runtime::monitor::lease::RAN_OUT)

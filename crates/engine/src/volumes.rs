@@ -4,12 +4,14 @@
 //! drivers have in common: names, labels, records, and the users of a volume. A container uses its volumes
 //! from the start of its creation until its removal.
 
+mod collect;
 mod copy;
 mod driver;
 mod fill;
 mod local;
 mod locks;
 
+pub use collect::{Contents, VolumeStock};
 pub use driver::{Found, VolumeDriver};
 
 use crate::context::{Context, blocking, random_id};
@@ -121,6 +123,7 @@ impl Volumes {
             labels: record.labels,
             options: record.options,
             anonymous: record.anonymous,
+            released: record.released,
         }
     }
 
@@ -174,6 +177,7 @@ impl Volumes {
             labels,
             options: request.options,
             owner: owner.map(str::to_owned),
+            released: None,
         };
         let made = record.clone();
         blocking("making a volume", move || driver.create(&made.name, &made.options)).await?;
@@ -376,9 +380,9 @@ impl Volumes {
     }
 
     /// Keeps an anonymous volume although its container is removed. This is written before any later record.
-    pub(crate) fn disown(&self, name: &str) {
+    pub(crate) fn disown(&self, name: &str, used: Timestamp) {
         let Some(record) = self.known(name).filter(|record| record.owner.is_some()) else { return };
-        let record = VolumeRecord { owner: None, ..record };
+        let record = VolumeRecord { owner: None, released: Some(used), ..record };
         drop(self.inner.context.records.put(Table::Volumes, name, &record));
         self.know(record);
     }
@@ -459,6 +463,7 @@ impl Volumes {
                 // The engine gives names of this form to anonymous volumes.
                 anonymous: gantry_model::id::ContainerId::parse(&name).is_ok(),
                 owner: None,
+                released: None,
                 name,
             };
             self.inner.context.records.put(Table::Volumes, &record.name, &record).await?;

@@ -348,8 +348,9 @@ fn health_checks_decide() {
 fn logs_are_tailed_followed_and_rotated() {
     on_node(|node| async move {
         let mut host = no_network();
-        host.log_config.config =
-            [("max-size", "2k"), ("max-file", "3")].map(|(k, v)| (k.to_owned(), v.to_owned())).into();
+        host.log_config.config = [("max-size", "2k"), ("max-file", "3"), ("compress", "false")]
+            .map(|(k, v)| (k.to_owned(), v.to_owned()))
+            .into();
         let id = node
             .create("ll", sh("for i in $(seq 200); do echo line $i; done; sleep 0.2; echo last"), host)
             .await;

@@ -1,6 +1,6 @@
 //! The monitor: the process that stays with one container or one exec, and what the engine shares with it.
 //!
-//! `config`, `report`, `frame` and `lease` are the contract with the engine. The rest is the monitor itself.
+//! `config`, `report`, `frame`, `lease` and `rotation` are the contract with the engine. The rest is the monitor itself.
 
 mod clients;
 pub mod config;
@@ -10,6 +10,7 @@ pub mod frame;
 mod json_file;
 pub mod lease;
 pub mod report;
+pub mod rotation;
 mod serve;
 mod stdio;
 mod subject;

@@ -307,6 +307,7 @@ impl Containers {
         }
         self.directory.take_name(&name, container.id.as_str())?;
         container.record().name.clone_from(&name);
+        container.record().is_unnamed = false;
         if let Err(error) = self.directory.save(&container).await {
             container.record().name = old;
             self.directory.free_name(&name);

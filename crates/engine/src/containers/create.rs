@@ -63,6 +63,7 @@ impl Containers {
         let id = new_id()?;
         let name = self.choose_name(request.name.as_deref(), &id)?;
         let record = Record {
+            is_unnamed: request.name.as_deref().is_none_or(str::is_empty),
             image_id: image.id,
             platform: image.os,
             networks,

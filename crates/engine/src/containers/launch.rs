@@ -170,7 +170,7 @@ impl Containers {
     fn monitor_config(&self, record: &Record, dir: &Path) -> Result<MonitorConfig> {
         let log = match record.log {
             LogChoice::None => None,
-            LogChoice::JsonFile { max_size, max_file } => {
+            LogChoice::JsonFile { max_size, max_file, .. } => {
                 Some(LogConfig::JsonFile { path: self.context.log_path(&record.id), max_size, max_file })
             }
         };

@@ -8,7 +8,7 @@ use crate::context::blocking;
 use crate::error::{Error, ErrorKind, Result};
 use crate::events::Event;
 use crate::filter;
-use crate::folders::remove_small;
+use crate::folders::{remove_small, tree_size};
 use crate::record::Table;
 use crate::request::{Filters, Pruned, RemoveOptions, Size};
 use crate::run::Run;
@@ -16,8 +16,9 @@ use crate::signal;
 use crate::view::ContainerView;
 use gantry_model::container::ContainerStatus;
 use gantry_model::container::MountSource as Source;
+use gantry_model::id::ContainerId;
 use jiff::Timestamp;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 impl Containers {
@@ -80,12 +81,31 @@ impl Containers {
         })
     }
 
+    /// Removes a container for a collector, unless anything has happened to it since it was seen. Returns whether it did.
+    pub async fn collect(&self, seen: &ContainerView) -> Result<bool> {
+        let Ok(container) = self.directory.find(seen.id.as_str()) else { return Ok(false) };
+        let _operation = container.operation.lock().await;
+        let now = self.view(&container);
+        let is_awaited = !container.pending.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+        let is_same =
+            (&now.name, &now.state, now.spec.restart) == (&seen.name, &seen.state, seen.spec.restart);
+        if !is_same || is_awaited || container.run().is_some() {
+            return Ok(false);
+        }
+        self.erase(&container, RemoveOptions::default(), now.last_use()).await.map(|()| true)
+    }
+
     /// Removes a container that does not run. The caller must hold the operation lock.
     pub(crate) async fn remove_locked(
         &self,
         container: &Arc<Container>,
         options: RemoveOptions,
     ) -> Result<()> {
+        self.erase(container, options, Timestamp::now()).await
+    }
+
+    /// The same. Its image and its volumes count as used at this time.
+    async fn erase(&self, container: &Arc<Container>, options: RemoveOptions, used: Timestamp) -> Result<()> {
         if container.life.borrow().removed {
             return Ok(());
         }
@@ -96,7 +116,7 @@ impl Containers {
         container.step(Step::Remove, "remove")?;
         let anonymous = anonymous_volumes(container);
         if !options.volumes {
-            anonymous.iter().for_each(|volume| self.volumes.disown(volume));
+            anonymous.iter().for_each(|volume| self.volumes.disown(volume, used));
         }
         if let Err(error) = self.context.records.remove(Table::Containers, container.id.as_str()).await {
             let _ = container.step(Step::RemoveFailed, "remove");
@@ -105,6 +125,7 @@ impl Containers {
         // The container no longer exists from here on. The next opening of the engine removes any files that
         // are left.
         self.directory.forget(container);
+        self.volumes.note_release(container.id.as_str(), used);
         self.volumes.release(container.id.as_str());
         {
             let record = container.record();
@@ -112,7 +133,7 @@ impl Containers {
         }
         self.detach_foreign(container).await;
         self.processes.forget_all(container);
-        if let Err(error) = self.remove_parts(container).await {
+        if let Err(error) = self.remove_parts(container, used).await {
             tracing::warn!(
                 container = container.id.short(),
                 error = error.whole(),
@@ -132,9 +153,10 @@ impl Containers {
         Ok(())
     }
 
-    async fn remove_parts(&self, container: &Container) -> Result<()> {
+    async fn remove_parts(&self, container: &Container, used: Timestamp) -> Result<()> {
         let (this, id) = (self.clone(), container.id.clone());
         blocking("removing a container's files", move || {
+            this.context.images.note_container_use(id.as_str(), used);
             let rootfs = this.context.images.remove_rootfs(id.as_str()).map_err(image_error);
             let durable = this.context.discard(&this.context.container_folder(&id));
             // The run folder is on another file system than the trash, and small.
@@ -149,7 +171,7 @@ impl Containers {
             match self.volumes.remove(&name, true).await {
                 Ok(()) => {}
                 // Another container uses it through volumes-from.
-                Err(Error::VolumeInUse { .. }) => self.volumes.disown(&name),
+                Err(Error::VolumeInUse { .. }) => self.volumes.disown(&name, Timestamp::now()),
                 Err(error) => tracing::warn!(volume = name, error = error.whole(), "remove anonymous volume"),
             }
         }
@@ -197,6 +219,13 @@ impl Containers {
             blocking("container size", move || images.container_size(&id).map_err(image_error)).await?;
         let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
         Ok(Size { rw: number(size.writable), root_fs: number(size.total) })
+    }
+
+    /// Bytes that a container takes on the disk: what it has written, and its log.
+    pub async fn footprint(&self, id: &ContainerId) -> Result<u64> {
+        let written = u64::try_from(self.size(id.as_str()).await?.rw).unwrap_or(0);
+        let folder = self.context.container_folder(id);
+        blocking("container size", move || Ok(written + tree_size(&folder))).await
     }
 
     /// All containers, with the sizes of their files.

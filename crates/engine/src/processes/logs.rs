@@ -6,84 +6,42 @@
 //! later files from the monitor, already opened (`gantry_runtime::monitor::followers`).
 
 mod feed;
+mod file;
+pub(crate) mod packing;
+mod record;
 
 use crate::context::blocking;
 use crate::error::{Error, Result, io};
 use crate::request::{LogLine, LogOptions, StdStream};
-use bytes::Bytes;
 use feed::Feed;
+use file::{CHUNK, Opened};
+use gantry_runtime::monitor::rotation::{Form, name};
 use jiff::Timestamp;
 use rustix::fs::inotify;
-use serde::Deserialize;
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{Read, Seek};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 
-const CHUNK: usize = 64 * 1024;
 /// How often the files are listed again if they were renamed meanwhile.
 const TRIES: usize = 100;
 /// A longer line cannot be one of our records. (The monitor splits lines at 16 KiB, and escapes make them up
 /// to six times longer.)
 const LONGEST_LINE: usize = 1 << 20;
 
-#[derive(Deserialize)]
-struct Record<'a> {
-    #[serde(borrow)]
-    log: std::borrow::Cow<'a, str>,
-    #[serde(borrow)]
-    stream: std::borrow::Cow<'a, str>,
-    time: Timestamp,
-}
-
-/// Parses one record; `None` for a damaged line (after a power failure in the middle of a write).
-fn parse(line: &[u8]) -> Option<LogLine> {
-    let record: Record<'_> = serde_json::from_slice(line).ok()?;
-    let stream = if record.stream == "stderr" { StdStream::Stderr } else { StdStream::Stdout };
-    Some(LogLine { stream, time: record.time, bytes: Bytes::from(record.log.into_owned()) })
-}
-
 /// The files of a log.
 #[derive(Debug, Clone)]
 pub(crate) struct Log {
-    /// The newest file; older ones are `path.1`, `path.2` and so on.
+    /// The newest file; older ones are `path.1`, `path.2.gz` and so on.
     pub path: PathBuf,
     /// Number of kept files, including the newest.
     pub max_file: u32,
     /// Folder of the monitor that writes the log, for readers that follow it.
     pub monitor: Option<PathBuf>,
-}
-
-/// An open file of a log.
-#[derive(Debug)]
-struct Opened {
-    file: File,
-    /// Device and inode.
-    id: (u64, u64),
-}
-
-impl Opened {
-    fn new(file: File) -> std::io::Result<Opened> {
-        let data = file.metadata()?;
-        Ok(Opened { file, id: (data.dev(), data.ino()) })
-    }
-
-    fn length(&self) -> std::io::Result<u64> {
-        Ok(self.file.metadata()?.len())
-    }
-}
-
-fn rotated(path: &Path, number: u32) -> PathBuf {
-    if number == 0 {
-        return path.to_owned();
-    }
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{number}"));
-    PathBuf::from(name)
 }
 
 impl Log {
@@ -106,18 +64,26 @@ impl Log {
     fn look(&self) -> Result<Vec<Opened>> {
         let mut found: Vec<Opened> = Vec::new();
         for number in 0..=self.max_file {
-            let path = rotated(&self.path, number);
-            let opened = match File::open(&path).and_then(Opened::new) {
-                Ok(opened) => opened,
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(io("open log", path)(error)),
-            };
-            if found.iter().all(|other| other.id != opened.id) {
+            if let Some(opened) = self.numbered(number)?
+                && !found.iter().any(|other| other.is(&opened))
+            {
                 found.push(opened);
             }
         }
         found.reverse();
         Ok(found)
+    }
+
+    /// The file with a number. Its compressed form exists before the plain one is removed, so that is looked for first.
+    fn numbered(&self, number: u32) -> Result<Option<Opened>> {
+        for form in [Form::Plain, Form::Packed] {
+            let path = name(&self.path, number, form);
+            match File::open(&path).and_then(|file| Opened::new(file, form)) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                opened => return opened.map(Some).map_err(io("open log", path)),
+            }
+        }
+        Ok(None)
     }
 
     /// Opens the log where the last `tail` records begin, or at the oldest record.
@@ -154,21 +120,20 @@ impl Reader {
         let feed = feed.map(|(feed, first)| {
             // Files that are newer than the feed's first one will be delivered again. The first file and all
             // older ones may already be gone.
-            let older = files.iter().position(|file| file.id == first.id).unwrap_or(0);
+            let older = files.iter().position(|file| file.is(&first)).unwrap_or(0);
             files.truncate(older);
             files.push(first);
             feed
         });
         let end = match files.last() {
-            Some(last) if !follow => Some(last.length().map_err(io("stat log", &log.path))?),
+            Some(last) if !follow && last.form == Form::Plain => {
+                Some(last.length().map_err(io("stat log", &log.path))?)
+            }
             _ => None,
         };
         if let Some(wanted) = tail {
-            let (index, offset) = tail_start(&mut files, wanted).map_err(io("read log", &log.path))?;
-            files.drain(..index);
-            if let Some(first) = files.first_mut() {
-                first.file.seek(SeekFrom::Start(offset)).map_err(io("seek in", &log.path))?;
-            }
+            let first = tail_start(&mut files, wanted).map_err(io("read log", &log.path))?;
+            files.drain(..first);
         }
         let mut next = VecDeque::from(files);
         Ok(Reader { log, file: next.pop_front(), next, feed, end, rest: Vec::new() })
@@ -195,15 +160,15 @@ impl Reader {
 
     /// Reads from the present file once.
     fn read(&mut self) -> std::io::Result<usize> {
-        let Some(Opened { file, .. }) = &mut self.file else { return Ok(0) };
+        let Some(present) = &mut self.file else { return Ok(0) };
         let mut most = CHUNK;
         if let (true, Some(end)) = (self.next.is_empty(), self.end) {
-            let left = end.saturating_sub(file.stream_position()?);
+            let left = end.saturating_sub(present.file.stream_position()?);
             most = most.min(usize::try_from(left).unwrap_or(CHUNK));
         }
         let old = self.rest.len();
         self.rest.resize(old + most, 0);
-        let got = file.read(&mut self.rest[old..]);
+        let got = present.read(&mut self.rest[old..]);
         self.rest.truncate(old + *got.as_ref().unwrap_or(&0));
         got
     }
@@ -218,13 +183,13 @@ impl Reader {
     }
 
     fn take_lines(&mut self) -> Vec<LogLine> {
-        let Some(end) = self.rest.iter().rposition(|b| *b == b'\n') else {
+        let Some(end) = memchr::memrchr(b'\n', &self.rest) else {
             if self.rest.len() > LONGEST_LINE {
                 self.rest.clear();
             }
             return Vec::new();
         };
-        let lines = self.rest[..end].split(|b| *b == b'\n').filter_map(parse).collect();
+        let lines = record::parse_all(&self.rest[..=end]);
         self.rest.drain(..=end);
         lines
     }
@@ -267,7 +232,7 @@ impl Reader {
     fn look_for_successors(&mut self) -> Result<bool> {
         let mut files = self.log.files()?;
         if let Some(present) = &self.file
-            && let Some(index) = files.iter().position(|file| file.id == present.id)
+            && let Some(index) = files.iter().position(|file| file.is(present))
         {
             files.drain(..=index);
         }
@@ -277,7 +242,7 @@ impl Reader {
 
     /// If someone has truncated the file (logrotate's copytruncate), it is written from its beginning again.
     fn look_for_cut(&mut self) -> Result<()> {
-        let Some(present) = &mut self.file else { return Ok(()) };
+        let Some(present) = self.file.as_mut().filter(|file| file.form == Form::Plain) else { return Ok(()) };
         let cut = present.length().and_then(|length| {
             let cut = length < present.file.stream_position()?;
             if cut {
@@ -292,50 +257,16 @@ impl Reader {
     }
 }
 
-/// The file and offset at which the last `wanted` lines begin.
-fn tail_start(all: &mut [Opened], wanted: usize) -> std::io::Result<(usize, u64)> {
+/// Puts the files where the last `wanted` lines begin. Returns the index of the first one that has any of them.
+fn tail_start(all: &mut [Opened], wanted: usize) -> std::io::Result<usize> {
     let mut missing = wanted;
     for (index, opened) in all.iter_mut().enumerate().rev() {
-        let length = opened.length()?;
+        missing -= opened.keep_last(missing)?;
         if missing == 0 {
-            return Ok((index, length));
+            return Ok(index);
         }
-        match backwards(&mut opened.file, length, missing)? {
-            Ok(offset) => return Ok((index, offset)),
-            Err(found) => missing -= found,
-        }
-        opened.file.rewind()?;
     }
-    Ok((0, 0))
-}
-
-/// The offset at which the last `wanted` lines begin, or else the number of lines.
-fn backwards(
-    file: &mut File,
-    length: u64,
-    wanted: usize,
-) -> std::io::Result<std::result::Result<u64, usize>> {
-    let mut found = 0;
-    let mut end = length;
-    let mut buffer = vec![0; CHUNK];
-    while end > 0 {
-        let start = end.saturating_sub(CHUNK as u64);
-        let part = &mut buffer[..usize::try_from(end - start).unwrap_or(CHUNK)];
-        file.seek(SeekFrom::Start(start))?;
-        file.read_exact(part)?;
-        for (at, byte) in part.iter().enumerate().rev() {
-            if *byte != b'\n' {
-                continue;
-            }
-            // This newline ends the line before the wanted ones.
-            if found == wanted {
-                return Ok(Ok(start + at as u64 + 1));
-            }
-            found += 1;
-        }
-        end = start;
-    }
-    Ok(if found >= wanted { Ok(0) } else { Err(found) })
+    Ok(0)
 }
 
 /// Reports when something is written to the folder of a log.
@@ -410,6 +341,8 @@ async fn pump(
     tokio::pin!(ended);
     let mut over = false;
     loop {
+        // A search for `since` sends nothing for long, and must not keep the thread.
+        tokio::task::coop::consume_budget().await;
         let lines = reader.lines()?;
         if lines.is_empty() {
             let Some(watch) = &watch else { return Ok(()) };
@@ -459,142 +392,4 @@ async fn until_deadline(until: Option<Timestamp>) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use futures_util::StreamExt;
-    use std::io::Write;
-
-    struct Scratch(PathBuf);
-
-    impl Scratch {
-        fn new(name: &str) -> Scratch {
-            let folder = std::env::temp_dir().join(format!("gty-{}-log-{name}", std::process::id()));
-            std::fs::create_dir_all(&folder).unwrap();
-            Scratch(folder.join("x-json.log"))
-        }
-
-        fn write(&self, number: u32, lines: std::ops::Range<u32>) {
-            let path = if number == 0 { self.0.clone() } else { rotated(&self.0, number) };
-            let mut file = File::options().create(true).append(true).open(path).unwrap();
-            for line in lines {
-                writeln!(
-                    file,
-                    r#"{{"log":"line {line}\n","stream":"{}","time":"2026-01-01T00:00:{line:02}.000000001Z"}}"#,
-                    if line % 2 == 0 { "stdout" } else { "stderr" }
-                )
-                .unwrap();
-            }
-        }
-    }
-
-    impl Drop for Scratch {
-        fn drop(&mut self) {
-            let _ = std::fs::remove_dir_all(self.0.parent().unwrap());
-        }
-    }
-
-    const BOTH: LogOptions =
-        LogOptions { stdout: true, stderr: true, since: None, until: None, tail: None, follow: false };
-
-    /// Opens a log and streams it, without a monitor.
-    fn open(
-        scratch: &Scratch,
-        options: LogOptions,
-        ended: impl Future<Output = End> + Send + 'static,
-    ) -> impl futures_util::Stream<Item = Result<LogLine>> + Unpin {
-        let log = Log { path: scratch.0.clone(), max_file: 5, monitor: None };
-        let reader = Reader::open(log, None, options.tail, options.follow);
-        let batches = stream(options, ended, std::future::ready(reader));
-        tokio_stream::wrappers::ReceiverStream::new(batches).flat_map(futures_util::stream::iter)
-    }
-
-    async fn read(scratch: &Scratch, options: LogOptions) -> Vec<String> {
-        open(scratch, options, std::future::ready(End::Over)).map(|line| text(line.unwrap())).collect().await
-    }
-
-    fn text(line: LogLine) -> String {
-        String::from_utf8(line.bytes.to_vec()).unwrap()
-    }
-
-    #[tokio::test]
-    async fn rotated_files_are_read_in_order_and_from_the_end() {
-        let scratch = Scratch::new("order");
-        scratch.write(2, 0..3);
-        scratch.write(1, 3..6);
-        scratch.write(0, 6..8);
-        assert_eq!(read(&scratch, BOTH).await.len(), 8);
-        assert_eq!(
-            read(&scratch, LogOptions { tail: Some(4), ..BOTH }).await,
-            ["line 4\n", "line 5\n", "line 6\n", "line 7\n"]
-        );
-        assert_eq!(read(&scratch, LogOptions { tail: Some(5), ..BOTH }).await[0], "line 3\n");
-        assert_eq!(read(&scratch, LogOptions { tail: Some(99), ..BOTH }).await.len(), 8);
-        assert_eq!(read(&scratch, LogOptions { tail: Some(0), ..BOTH }).await.len(), 0);
-        assert_eq!(read(&scratch, LogOptions { stderr: false, ..BOTH }).await.len(), 4);
-        let since = Some("2026-01-01T00:00:06Z".parse().unwrap());
-        assert_eq!(read(&scratch, LogOptions { since, ..BOTH }).await, ["line 6\n", "line 7\n"]);
-        let until = Some("2026-01-01T00:00:01.5Z".parse().unwrap());
-        assert_eq!(read(&scratch, LogOptions { until, ..BOTH }).await, ["line 0\n", "line 1\n"]);
-    }
-
-    #[tokio::test]
-    async fn damaged_and_missing_logs_do_not_stop_the_reader() {
-        let scratch = Scratch::new("damaged");
-        assert_eq!(read(&scratch, BOTH).await.len(), 0);
-        scratch.write(0, 0..1);
-        File::options().append(true).open(&scratch.0).unwrap().write_all(b"{\"log\":\"cut\n").unwrap();
-        scratch.write(0, 1..2);
-        assert_eq!(read(&scratch, BOTH).await, ["line 0\n", "line 1\n"]);
-    }
-
-    #[tokio::test]
-    async fn following_goes_on_over_a_rotation_until_the_end() {
-        let scratch = Scratch::new("follow");
-        scratch.write(0, 0..2);
-        let (end, ended) = tokio::sync::oneshot::channel::<()>();
-        let mut lines = open(&scratch, LogOptions { follow: true, ..BOTH }, async {
-            let _ = ended.await;
-            End::Over
-        });
-        for _ in 0..2 {
-            lines.next().await.unwrap().unwrap();
-        }
-        scratch.write(0, 2..3);
-        std::fs::rename(&scratch.0, rotated(&scratch.0, 1)).unwrap();
-        scratch.write(0, 3..5);
-        for expected in 2..5 {
-            assert_eq!(text(lines.next().await.unwrap().unwrap()), format!("line {expected}\n"));
-        }
-        // Someone else truncates the file, and the log continues.
-        File::create(&scratch.0).unwrap();
-        scratch.write(0, 5..6);
-        assert_eq!(text(lines.next().await.unwrap().unwrap()), "line 5\n");
-        end.send(()).unwrap();
-        assert!(lines.next().await.is_none());
-    }
-
-    #[tokio::test]
-    async fn a_reader_has_all_that_was_there_when_it_began() {
-        let scratch = Scratch::new("held");
-        scratch.write(1, 0..3);
-        scratch.write(0, 3..6);
-        let lines = open(&scratch, BOTH, std::future::ready(End::Over));
-        // More is written, the log is rotated, and the file is removed before it was read.
-        scratch.write(0, 6..9);
-        std::fs::remove_file(rotated(&scratch.0, 1)).unwrap();
-        std::fs::rename(&scratch.0, rotated(&scratch.0, 1)).unwrap();
-        scratch.write(0, 9..12);
-        let lines: Vec<String> = lines.map(|line| text(line.unwrap())).collect().await;
-        assert_eq!(lines, (0..6).map(|line| format!("line {line}\n")).collect::<Vec<_>>());
-    }
-
-    #[tokio::test]
-    async fn who_follows_when_the_daemon_stops_is_told() {
-        let scratch = Scratch::new("stops");
-        scratch.write(0, 0..1);
-        let mut lines = open(&scratch, LogOptions { follow: true, ..BOTH }, std::future::ready(End::Closing));
-        assert_eq!(text(lines.next().await.unwrap().unwrap()), "line 0\n");
-        assert!(lines.next().await.unwrap().is_err());
-        assert!(lines.next().await.is_none());
-    }
-}
+mod tests;

@@ -3,7 +3,7 @@
 //! A log that cannot be written (disk full) never stops the container. The line is dropped and counted.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{File, OpenOptions},
     io::{self, Write},
     os::{
         fd::{AsFd, OwnedFd},
@@ -12,7 +12,7 @@ use std::{
     path::PathBuf,
 };
 
-use super::{LogConfig, followers::Followers, frame::FrameKind};
+use super::{LogConfig, followers::Followers, frame::FrameKind, rotation::Turn};
 use crate::clock;
 
 /// Docker cuts longer lines into pieces of this size. Only the last piece ends with the newline.
@@ -166,32 +166,10 @@ impl JsonFile {
         }
     }
 
-    fn numbered(&self, number: u32) -> PathBuf {
-        let mut name = self.path.clone().into_os_string();
-        name.push(format!(".{number}"));
-        name.into()
-    }
-
     fn rotate(&mut self) -> io::Result<()> {
+        let Some(turn) = Turn::take(&self.path)? else { return Ok(()) };
         self.file = None;
-        if self.max_file > 1 {
-            for number in (1..self.max_file - 1).rev() {
-                match fs::rename(self.numbered(number), self.numbered(number + 1)) {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                    _ => {}
-                }
-            }
-            match fs::rename(&self.path, self.numbered(1)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        } else {
-            // Removed, not emptied, so that its readers can finish.
-            match fs::remove_file(&self.path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        }
+        turn.rotate(&self.path, self.max_file)?;
         self.reopen()
     }
 }
@@ -225,6 +203,7 @@ fn escape(text: &[u8], out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     struct Folder(PathBuf);
 
@@ -292,6 +271,22 @@ mod tests {
         let all = [texts("log.2"), texts("log.1"), texts("log")].concat();
         assert_eq!(all, ["0", "1", "2", "3", "4", "5"]);
         assert!(!folder.0.join("log.3").exists());
+    }
+
+    #[test]
+    fn compressed_files_rotate_too_and_output_never_waits_for_the_engine() {
+        let folder = Folder::new("turn");
+        let mut log = folder.log(1, 3);
+        fs::write(folder.0.join("log.1.gz"), b"newer").unwrap();
+        fs::write(folder.0.join("log.2.gz"), b"older").unwrap();
+        let turn = Turn::take(&folder.0.join("log")).unwrap().unwrap();
+        log.write(FrameKind::Stdout, b"a\nb\n");
+        assert_eq!(folder.lines("log").len(), 2);
+        drop(turn);
+        log.write(FrameKind::Stdout, b"c\n");
+        assert_eq!((folder.lines("log.1").len(), folder.lines("log").len()), (2, 1));
+        assert_eq!(fs::read(folder.0.join("log.2.gz")).unwrap(), b"newer");
+        assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 3);
     }
 
     #[test]

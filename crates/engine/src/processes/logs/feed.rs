@@ -5,6 +5,7 @@ use crate::error::{Error, Result};
 use crate::monitor;
 use gantry_runtime::monitor::followers::{END, FILE};
 use gantry_runtime::monitor::frame::Subscription;
+use gantry_runtime::monitor::rotation::Form;
 use rustix::io::Errno;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use std::fs::File;
@@ -137,7 +138,7 @@ fn receive_now(stream: &UnixStream) -> std::io::Result<Message> {
         _ => None,
     });
     match (received.bytes, byte[0], file) {
-        (1, FILE, Some(file)) => Ok(Message::File(Opened::new(File::from(file))?)),
+        (1, FILE, Some(file)) => Ok(Message::File(Opened::new(File::from(file), Form::Plain)?)),
         (1, END, None) => Ok(Message::End),
         _ => Err(std::io::ErrorKind::UnexpectedEof.into()),
     }

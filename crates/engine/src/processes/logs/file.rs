@@ -1,0 +1,135 @@
+//! An open file of a log, plain or compressed.
+//!
+//! A reader may meet the same lines in both forms, because a file is compressed while it looks. So the header of a compressed
+//! file says of which plain one it was made.
+
+use flate2::read::MultiGzDecoder;
+use flate2::write::GzEncoder;
+use flate2::{Compression, GzBuilder};
+use gantry_runtime::monitor::rotation::Form;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::os::unix::fs::{FileExt, MetadataExt};
+
+/// Bytes of one read.
+pub(super) const CHUNK: usize = 64 * 1024;
+
+/// Inode and time of the last change of a plain file. An inode alone is used again for later files.
+type Stamp = [u8; 24];
+/// The stamp is a subfield of gzip's extra field: two letters and a length (RFC 1952, 2.3.1.1).
+const SUBFIELD: [u8; 4] = [b'G', b'y', 24, 0];
+/// The offset of the first subfield in a file.
+const SUBFIELD_AT: u64 = 12;
+/// Level 1 has no Huffman tables of its own, which makes logs half as large again.
+const LEVEL: Compression = Compression::new(2);
+
+/// See the module's text.
+#[derive(Debug)]
+pub(super) struct Opened {
+    pub file: File,
+    /// Device and inode.
+    pub id: (u64, u64),
+    pub form: Form,
+    /// Exists from the first read of a compressed file on.
+    unpacked: Option<Box<BufReader<MultiGzDecoder<File>>>>,
+}
+
+impl Opened {
+    pub fn new(file: File, form: Form) -> io::Result<Opened> {
+        let data = file.metadata()?;
+        Ok(Opened { file, id: (data.dev(), data.ino()), form, unpacked: None })
+    }
+
+    /// Its size on the disk.
+    pub fn length(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len())
+    }
+
+    /// Whether both have the same lines.
+    pub fn is(&self, other: &Opened) -> bool {
+        let is_packed = self.form == Form::Packed || other.form == Form::Packed;
+        self.id == other.id || is_packed && self.stamp().is_some_and(|own| other.stamp() == Some(own))
+    }
+
+    /// `None` for a file that somebody else has compressed.
+    fn stamp(&self) -> Option<Stamp> {
+        if self.form == Form::Plain {
+            let data = self.file.metadata().ok()?;
+            let parts =
+                [data.ino().to_le_bytes(), data.mtime().to_le_bytes(), data.mtime_nsec().to_le_bytes()];
+            return parts.as_flattened().try_into().ok();
+        }
+        let mut subfield = [0; SUBFIELD.len() + size_of::<Stamp>()];
+        self.file.read_exact_at(&mut subfield, SUBFIELD_AT).ok()?;
+        subfield.strip_prefix(&SUBFIELD)?.try_into().ok()
+    }
+
+    /// Begins the compressed form of this plain file.
+    pub fn packer(&self, target: File) -> io::Result<GzEncoder<File>> {
+        let stamp = self.stamp().ok_or_else(|| io::Error::other("the file has no time"))?;
+        Ok(GzBuilder::new().extra([SUBFIELD.as_slice(), &stamp].concat()).write(target, LEVEL))
+    }
+
+    fn unpacked(&mut self) -> io::Result<&mut BufReader<MultiGzDecoder<File>>> {
+        let unpacked = match self.unpacked.take() {
+            Some(unpacked) => unpacked,
+            None => Box::new(BufReader::new(MultiGzDecoder::new(self.file.try_clone()?))),
+        };
+        Ok(self.unpacked.insert(unpacked))
+    }
+
+    /// Goes to where the last `wanted` lines begin, or to the beginning. Returns how many lines follow.
+    pub fn keep_last(&mut self, wanted: usize) -> io::Result<usize> {
+        if self.form == Form::Plain {
+            let (offset, found) = backwards(&self.file, self.length()?, wanted)?;
+            self.file.seek(SeekFrom::Start(offset))?;
+            return Ok(found);
+        }
+        let (mut lines, mut buffer) = (0, vec![0; CHUNK]);
+        while let length @ 1.. = self.read(&mut buffer)? {
+            lines += memchr::memchr_iter(b'\n', &buffer[..length]).count();
+        }
+        self.unpacked = None;
+        self.file.rewind()?;
+        for _ in wanted..lines {
+            end_at_damage(self.unpacked()?.skip_until(b'\n'))?;
+        }
+        Ok(lines.min(wanted))
+    }
+}
+
+impl Read for Opened {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.form {
+            Form::Plain => self.file.read(buffer),
+            Form::Packed => end_at_damage(self.unpacked()?.read(buffer)),
+        }
+    }
+}
+
+/// A damaged old file must not hide the newer ones.
+fn end_at_damage(read: io::Result<usize>) -> io::Result<usize> {
+    read.or_else(|error| if error.raw_os_error().is_none() { Ok(0) } else { Err(error) })
+}
+
+/// The offset at which the last `wanted` lines begin, and how many there are.
+fn backwards(file: &File, length: u64, wanted: usize) -> io::Result<(u64, usize)> {
+    if wanted == 0 {
+        return Ok((length, 0));
+    }
+    let (mut found, mut end, mut buffer) = (0, length, vec![0; CHUNK]);
+    while end > 0 {
+        let start = end.saturating_sub(CHUNK as u64);
+        let part = &mut buffer[..usize::try_from(end - start).unwrap_or(CHUNK)];
+        file.read_exact_at(part, start)?;
+        for at in memchr::memrchr_iter(b'\n', part) {
+            // This newline ends the line before the wanted ones.
+            if found == wanted {
+                return Ok((start + at as u64 + 1, found));
+            }
+            found += 1;
+        }
+        end = start;
+    }
+    Ok((0, found))
+}
