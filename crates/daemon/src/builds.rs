@@ -12,7 +12,6 @@
 //! | `attest` | which statements about an image a client wants |
 //! | `exchange` | caches outside this node |
 //! | `check` | `docker build --check` and `--call` |
-//! | [`collect`] | removes what nobody has used for long |
 //! | `history` | the latest builds |
 //! | [`cache`] | what is kept for later builds |
 //! | `steps` | the steps as spans |
@@ -24,7 +23,6 @@ pub mod cache;
 mod check;
 pub mod classic;
 mod client;
-pub mod collect;
 mod exchange;
 mod export;
 mod failure;

@@ -2,6 +2,7 @@
 
 use crate::alerts::Alerts;
 use crate::builds::{self, backend::Backend};
+use crate::collection::{self, Collector};
 use crate::front::acme::Failures;
 use crate::history::History;
 use crate::host::Host;
@@ -83,6 +84,8 @@ pub struct Daemon {
     pub history: History,
     /// What needs attention.
     pub alerts: Alerts,
+    /// What removes things that nothing uses.
+    pub collector: Collector,
     /// Why the trace of jobs can't be written.
     pub job_trace: job_trace::Failure,
     /// Who may see the panel.
@@ -143,6 +146,7 @@ impl Daemon {
         need(crate::host::has_controller("cpu"), "No cpu limit support");
         need(crate::host::has_controller("pids"), "No pids limit support");
         need(crate::host::forwarding(), "IPv4 forwarding is disabled");
+        collection::warning(self).iter().for_each(|text| need(false, text));
         self.settings.warnings.iter().for_each(|text| need(false, text));
         warnings
     }

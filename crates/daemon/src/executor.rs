@@ -48,6 +48,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 pub use container::LABEL_TASK_ID;
 pub use describe::Description;
+pub(crate) use functions::LABEL_HOST as LABEL_FUNCTION_HOST;
 pub use run_logs::RunLogs;
 
 /// The request for a container that is like those of a service, but belongs to no task.

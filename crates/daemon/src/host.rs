@@ -85,6 +85,27 @@ impl Disk {
         Some(Disk { size: bytes(disk.f_blocks), free: bytes(disk.f_bavail) })
     }
 
+    /// The same as df(1) counts it, without blocks that are reserved. A disk that runs out of inodes first is as full as
+    /// these are.
+    pub fn usable(path: &Path) -> Option<Disk> {
+        let disk = rustix::fs::statvfs(path).ok()?;
+        let size = (disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail).saturating_mul(disk.f_frsize);
+        // btrfs counts no inodes.
+        let by_inodes = (u128::from(size) * u128::from(disk.f_favail)).checked_div(disk.f_files.into());
+        let by_inodes = by_inodes.and_then(|free| u64::try_from(free).ok()).unwrap_or(size);
+        Some(Disk { size, free: disk.f_bavail.saturating_mul(disk.f_frsize).min(by_inodes) })
+    }
+
+    /// What is not free.
+    pub fn used(&self) -> u64 {
+        self.size.saturating_sub(self.free)
+    }
+
+    /// So many percent of its size.
+    pub fn share(&self, percent: u64) -> u64 {
+        self.size / 100 * percent
+    }
+
     /// Free space in percent.
     pub fn free_percent(&self) -> u64 {
         self.free.saturating_mul(100) / self.size.max(1)

@@ -11,6 +11,7 @@
 //! | [`registry`] | Gantry's own registry, beside the daemon or alone | clients |
 //! | [`http`] | errors, requests, streamed answers, hijacked sessions | |
 //! | [`history`], [`alerts`] | what was used, and what needs attention | clocks |
+//! | [`collection`] | removes what nothing uses | a clock, the disk, pulls, clients |
 //! | [`telemetry`] | logs and traces for OpenTelemetry | the log, containers, requests |
 //! | [`job_trace`] | the events of jobs, for a file or PostgreSQL | a clock |
 //! | [`panel`] | pages for browsers, and who may see them | clients |
@@ -23,6 +24,7 @@ pub mod alerts;
 pub mod attachments;
 pub mod builds;
 pub mod cluster;
+pub mod collection;
 pub mod daemon;
 pub mod executor;
 mod front;

@@ -6,11 +6,12 @@ use crate::telemetry::span::{self, step};
 use bytes::Bytes;
 use gantry_api::auth::AuthConfig;
 use gantry_cluster::executor::ImageArchive;
-use gantry_images::{PullOptions, Registries, RegistryAuth, Store};
+use gantry_images::{Image, PullOptions, Registries, RegistryAuth, Store};
 use gantry_model::digest::Digest;
 use gantry_model::pull_auth::PullAuth;
 use gantry_model::reference::{Reference, registry_at};
 use gantry_model::service::PullPolicy;
+use jiff::Timestamp;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,12 +40,18 @@ impl Puller {
         &self.registries
     }
 
+    /// An image that is here. It counts as used, so that it is not collected before its container exists.
+    fn in_use(&self, name: &str) -> Option<Image> {
+        self.images.note_image_use(&self.images.resolve(name).ok()?, Timestamp::now());
+        self.images.get(name).ok()
+    }
+
     /// Ensures that an image exists here that no registry has. `fetch` gets it as an archive from another node.
     pub async fn ensure_local<F>(&self, id: &str, fetch: impl FnOnce(Vec<String>) -> F) -> Result<(), String>
     where
         F: Future<Output = gantry_cluster::Result<ImageArchive>>,
     {
-        if self.images.get(id).is_ok() {
+        if self.in_use(id).is_some() {
             return Ok(());
         }
         step("get image from a manager", &[("container.image.id", id)], self.fetch(id, fetch)).await
@@ -58,6 +65,8 @@ impl Puller {
         if self.images.get(id).is_ok() {
             return Ok(());
         }
+        // The archive will lack the layers that are here now.
+        let _shelter = self.images.shelter();
         let known = self.images.known_chains().iter().map(ToString::to_string).collect();
         let archive = fetch(known).await.map_err(|error| error.message)?;
         let images = Arc::clone(&self.images);
@@ -93,9 +102,9 @@ impl Puller {
         let reference = match Reference::parse(image) {
             Ok(reference) => reference.with_default_tag(),
             // This is an image id. It cannot be pulled.
-            Err(error) => return self.images.get(image).map(|_| ()).map_err(|_| error.to_string()),
+            Err(error) => return self.in_use(image).map(drop).ok_or_else(|| error.to_string()),
         };
-        let here = self.images.get(image).ok();
+        let here = self.in_use(image);
         match (policy, &here) {
             (PullPolicy::Missing | PullPolicy::Never, Some(_)) => return Ok(()),
             (PullPolicy::Never, None) => {

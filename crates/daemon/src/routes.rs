@@ -3,6 +3,7 @@
 mod alerts;
 mod applications;
 mod build;
+mod collection;
 mod configs;
 mod connections;
 mod containers;
@@ -52,6 +53,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(history::routes())
         .merge(connections::routes())
         .merge(alerts::routes())
+        .merge(collection::routes())
         .merge(services::routes())
         .merge(tasks::routes())
         .merge(jobs::routes())

@@ -1,6 +1,7 @@
 //! The daemon's settings: flags of `gantry daemon` override the keys of daemon.json, which override the
 //! defaults.
 
+mod collection;
 mod defaults;
 mod dockerd;
 mod file;
@@ -10,6 +11,7 @@ mod logging;
 mod own_registry;
 mod reach;
 
+pub use collection::{Also, Collection};
 pub use defaults::Defaults;
 pub use flags::USAGE;
 pub use front::FrontSettings;
@@ -246,6 +248,8 @@ pub struct Settings {
     pub panel: PanelSettings,
     /// The front door.
     pub front: FrontSettings,
+    /// What is collected, and when.
+    pub collection: Collection,
     /// More defaults for containers and networks.
     pub defaults: Defaults,
     /// Group that may use the unix socket, by name or number; `None`: `docker`, if that group exists.
@@ -300,6 +304,7 @@ impl Default for Settings {
             job_trace: None,
             panel: PanelSettings::default(),
             front: FrontSettings::default(),
+            collection: Collection::default(),
             default_ulimits: Vec::new(),
             defaults: Defaults::default(),
             group: None,
@@ -440,6 +445,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         "panel-htpasswd" => settings.panel.htpasswd = Some(value.into()),
         _ if settings.reach.apply(name, value)? => {}
         _ if settings.defaults.apply(name, value)? => {}
+        _ if settings.collection.apply(name, value)? => {}
         _ if settings.front.apply(name, value)? => {}
         _ if settings.own_registry.apply(name.strip_prefix("registry-").unwrap_or(""), value)? => {}
         _ => match dockerd::otherwise(name, value) {
@@ -466,6 +472,7 @@ fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
         return Err(SettingsError::TcpWithoutTls(host.to_string()));
     }
     settings.own_registry.check()?;
+    settings.collection.check()?;
     settings.alert_rules.as_deref().map(rules::read).transpose()?;
     let panel = &settings.panel;
     let is_far = panel.listen.is_some_and(|address| !address.ip().is_loopback());
@@ -502,7 +509,7 @@ fn host(value: &str) -> Result<Host, SettingsError> {
     }
 }
 
-fn flag(name: &str, value: &str) -> Result<bool, SettingsError> {
+pub(crate) fn flag(name: &str, value: &str) -> Result<bool, SettingsError> {
     match value {
         "" | "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),

@@ -12,8 +12,9 @@ mod parts;
 
 use crate::alerts::{self, Alerts};
 use crate::attachments::{self, ClusterNetworks};
+use crate::builds::Node;
 use crate::builds::backend::Backend;
-use crate::builds::{self, Node};
+use crate::collection::{self, Collector};
 use crate::daemon::Daemon;
 use crate::executor::{Description, NodeExecutor, RunLogs};
 use crate::front;
@@ -279,6 +280,7 @@ async fn open(
         history,
         job_trace: job_trace::Failure::default(),
         alerts: Alerts::default(),
+        collector: Collector::default(),
         panel,
         applications: crate::routes::Locks::default(),
         listeners,
@@ -390,7 +392,7 @@ async fn serve_until_told(
     tasks.spawn(front::acme::keep(Arc::clone(daemon), stop.clone()));
     let router = routes::router(Arc::clone(daemon));
     tasks.spawn(server::memory::give_back(stop.clone()));
-    tasks.spawn(builds::collect::regularly(daemon.node.clone(), stop.clone()));
+    tasks.spawn(collection::watch(Arc::clone(daemon), stop.clone()));
     for listener in listeners {
         tasks.spawn(server::serve(listener, router.clone(), stop.clone(), tasks.clone()));
     }

@@ -2,6 +2,7 @@
 
 pub mod df;
 pub mod events;
+pub mod gc;
 pub mod info;
 pub mod login;
 pub mod logout;
@@ -19,6 +20,8 @@ pub enum System {
     Df(df::Arguments),
     /// Get real time events from the server
     Events(events::Arguments),
+    /// Remove what nothing uses, as the daemon does by itself
+    Gc(gc::Arguments),
     /// Display system-wide information
     Info(info::Arguments),
     /// Remove unused data
@@ -31,6 +34,7 @@ impl System {
         match self {
             System::Df(arguments) => df::run(arguments, context).await,
             System::Events(arguments) => events::run(arguments, context).await,
+            System::Gc(arguments) => gc::run(arguments, context).await,
             System::Info(arguments) => info::run(arguments, context).await,
             System::Prune(arguments) => prune::run(arguments, prune::What::System, context).await,
         }

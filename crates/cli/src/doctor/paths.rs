@@ -99,6 +99,10 @@ fn warning(text: &str) -> Finding {
         let remedy = "nothing, or take the setting out of the daemon's file or flags";
         return Finding::warn("daemon setting", text, "it is passed over", remedy);
     }
+    if text.contains(" fills up: ") {
+        let remedy = "see what stays, and why: `gantry system df`";
+        return Finding::warn("daemon disk", text, "pulls and writes of containers will fail", remedy);
+    }
     Finding::warn("daemon warning", text, "what the text says", "see the daemon's log")
 }
 

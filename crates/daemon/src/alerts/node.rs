@@ -16,7 +16,7 @@ const NOTHING: u64 = 3;
 /// All alerts of this node.
 pub fn look(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
     let limits = &rules.limits;
-    let mut alerts: Vec<Alert> = disk(daemon, limits).into_iter().collect();
+    let mut alerts: Vec<Alert> = disk(daemon, limits).into_iter().chain(filling(daemon)).collect();
     alerts.extend(certificates(daemon, limits));
     alerts.extend(front(daemon));
     alerts.extend(refused(daemon));
@@ -30,6 +30,12 @@ fn job_trace(daemon: &Daemon) -> Option<Alert> {
     let summary = format!("{} can't write the trace of jobs: {}.", daemon.name, daemon.job_trace.get()?);
     let advice = "It is tried again, and catches up as far as the history of the jobs goes back.";
     Some(Alert::new("JobTraceFails", Severity::Warning, &daemon.name).summary(summary).advice(advice))
+}
+
+fn filling(daemon: &Daemon) -> Option<Alert> {
+    let summary = format!("{} on {}.", crate::collection::warning(daemon)?, daemon.name);
+    let advice = "See what stays, and why: `gantry system df`";
+    Some(Alert::new("DiskFilling", Severity::Warning, &daemon.name).summary(summary).advice(advice))
 }
 
 fn disk(daemon: &Daemon, limits: &Limits) -> Option<Alert> {

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The built-in rules.
-const BUILT_IN: [&str; 20] = [
+const BUILT_IN: [&str; 21] = [
     "NoLeader",
     "ManagerLost",
     "NodeDown",
@@ -30,6 +30,7 @@ const BUILT_IN: [&str; 20] = [
     "ClockOff",
     "ContainerFails",
     "ContainerUnhealthy",
+    "DiskFilling",
     "DiskFull",
     "CertificateExpires",
     "FrontDoorClosed",

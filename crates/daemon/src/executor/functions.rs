@@ -8,7 +8,8 @@ mod call;
 mod cgi;
 mod request;
 
-pub(super) use request::{LABEL_HOST, host};
+pub(crate) use request::LABEL_HOST;
+pub(super) use request::host;
 
 use call::{Call, Caller};
 use futures_util::StreamExt;

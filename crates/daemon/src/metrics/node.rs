@@ -1,6 +1,7 @@
 //! Figures of the node and of the daemon's process.
 
 use super::{Figure, number};
+use crate::collection::Kind;
 use crate::daemon::Daemon;
 use crate::host;
 
@@ -26,8 +27,23 @@ pub fn figures(daemon: &Daemon) -> Vec<Figure> {
                 .of(number(disk.free)),
         ]);
     }
+    figures.extend(collection(daemon));
     figures.extend(process());
     figures
+}
+
+fn collection(daemon: &Daemon) -> Vec<Figure> {
+    let status = daemon.collector.status();
+    let removed =
+        Kind::ALL.map(|kind| (kind.as_str(), status.removed.get(&kind).copied().unwrap_or_default()));
+    vec![
+        Figure::gauge("gantry_data_reclaimable_bytes", "What could still go after the last collection")
+            .of(number(status.reclaimable.unwrap_or_default())),
+        Figure::counter("gantry_collected", "Things that were removed because nothing used them")
+            .by("kind", removed.map(|(kind, (count, _))| (kind, number(count)))),
+        Figure::counter("gantry_collected_bytes", "Their size")
+            .by("kind", removed.map(|(kind, (_, bytes))| (kind, number(bytes)))),
+    ]
 }
 
 /// The node's own registry.

@@ -16,7 +16,7 @@ const ROWS: [Row; 42] = [
     ("allow-nondistributable-artifacts", &["*"], ""),
     ("api-cors-header", &[], "the API sends no CORS headers: put a reverse proxy before it"),
     ("bridge", &[], "the default network keeps its own bridge"),
-    ("builder", &[], "the build cache is collected by age and size by itself"),
+    ("builder", &[], "the build cache is collected by age and size, as the key gc says"),
     ("containerd", &[], NO_CONTAINERD),
     ("containerd-namespace", &["moby"], NO_CONTAINERD),
     ("containerd-plugin-namespace", &["plugins.moby"], NO_CONTAINERD),

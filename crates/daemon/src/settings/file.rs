@@ -52,6 +52,13 @@ fn flatten(key: &str, value: &Value, pairs: &mut Vec<Pair>, warnings: &mut Vec<S
                 pairs.push((key.to_owned(), text));
             }
         }
+        ("gc", Value::Object(settings)) => {
+            for (name, value) in settings.iter().filter(|(_, value)| !value.is_null()) {
+                let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+                pairs
+                    .extend(values.iter().map(|value| (key.to_owned(), format!("{name}={}", scalar(value)))));
+            }
+        }
         ("proxies", Value::Object(proxies)) => {
             pairs.extend(proxies.iter().map(|(name, value)| (name.clone(), scalar(value))));
         }

@@ -13,6 +13,8 @@ Where it keeps things
       --run-root DIR               State that ends with a reboot (default /run/gantry); also --exec-root
       --pidfile FILE               Write the process id there
       --config-file FILE           JSON with the keys of Docker's daemon.json; a warning at the start names those without effect
+      --gc KEY=VALUE               When what nothing uses is removed, repeatable: high=85, low=80, image-age=90d,
+                                   keep-labels=KEY[=VALUE], enabled=false and more (docs/disk.md)
       --validate                   Read flags and file, say whether they are right, and end
 
 The API
@@ -44,7 +46,7 @@ Containers
       --seccomp-profile FILE       System call filter of containers that name none; or builtin (default), unconfined
       --default-ipc-mode MODE      private (default) or shareable; also --default-cgroupns-mode private or host
       --log-driver NAME            json-file (default), local, none
-      --log-opt KEY=VALUE          Option of the log driver: max-size, max-file
+      --log-opt KEY=VALUE          Option of the log driver: max-size, max-file, compress
 
 Networks
       --dns ADDRESS                DNS server of containers, repeatable; also --dns-opt, --dns-search

@@ -10,8 +10,7 @@ const DOCKERS: [&str; 7] = ["awslogs", "fluentd", "gcplogs", "gelf", "journald",
 
 /// Options that exist only for containers. The daemon accepts the listed value, because it requests the
 /// normal behaviour.
-const FOR_CONTAINERS: [(&str, &str); 8] = [
-    ("compress", "false"),
+const FOR_CONTAINERS: [(&str, &str); 7] = [
     ("env", ""),
     ("env-regex", ""),
     ("labels", ""),
@@ -40,11 +39,15 @@ pub(super) fn settle(
     }
     for (key, value) in options.iter().filter(|(key, _)| !acts(key)) {
         let Some((_, anyway)) = FOR_CONTAINERS.iter().find(|(known, _)| known == key) else {
-            return Err(bad("log-opt", &format!("{key}={value}"), "max-size=SIZE or max-file=NUMBER"));
+            return Err(bad(
+                "log-opt",
+                &format!("{key}={value}"),
+                "max-size=SIZE, max-file=NUMBER or compress=false",
+            ));
         };
         if value != anyway {
             warnings.push(format!(
-                "log-opts={key}={value} has no effect: the defaults are max-size and max-file"
+                "log-opts={key}={value} has no effect: the defaults are max-size, max-file and compress"
             ));
         }
     }
@@ -53,7 +56,7 @@ pub(super) fn settle(
 }
 
 fn acts(option: &str) -> bool {
-    matches!(option, "max-size" | "max-file")
+    matches!(option, "max-size" | "max-file" | "compress")
 }
 
 #[cfg(test)]
@@ -80,7 +83,10 @@ mod tests {
     #[test]
     fn a_mistyped_option_of_the_log_is_refused_and_one_without_effect_told() {
         let local = Some("local".to_owned());
-        assert_eq!(settled("local", &[("compress", "true"), ("mode", "blocking")]).unwrap(), (local, 0, 1));
+        assert_eq!(
+            settled("local", &[("compress", "true"), ("mode", "blocking"), ("tag", "x")]).unwrap(),
+            (local, 1, 1)
+        );
         assert!(settled("json-file", &[("max-sise", "1m")]).unwrap_err().to_string().contains("max-sise"));
         assert!(settled("jsonfile", &[]).is_err());
     }

@@ -43,6 +43,9 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
         let count: std::num::NonZeroU32 = crate::settings::number("log-opt max-file", count, expected)?;
         config.default_log_max_file = count.get();
     }
+    if let Some(compress) = settings.log_opts.get("compress") {
+        config.default_log_compress = crate::settings::flag("log-opt compress", compress)?;
+    }
     config.default_ulimits =
         settings.default_ulimits.iter().map(|text| ulimit(text)).collect::<Result<_, _>>()?;
     let defaults = &settings.defaults;

@@ -1,5 +1,6 @@
 //! `gantry system df`
 
+use super::gc;
 use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::Result;
@@ -35,6 +36,18 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         volumes(&usage).print(&Shape::default())?;
         table::out("\nBuild cache usage:\n\n");
         build_cache(&usage).print(&Shape::default())?;
+    }
+    if arguments.format.is_none() { fates(context).await } else { Ok(()) }
+}
+
+/// Prints what could go, what stays, and why. Docker's daemon does not tell.
+async fn fates(context: &Context) -> Result<()> {
+    let Ok(report) = context.client.get::<Value>(gc::PATH).await else { return Ok(()) };
+    table::line(&format!("\n{}", gc::disk(&report)));
+    let summary = gc::summary(&report);
+    if !summary.is_empty() {
+        table::line("");
+        summary.print(&Shape::default())?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use crate::http::{ApiError, Call, Reply, stream};
 use axum::extract::Path;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
-use gantry_api::stdcopy::Stream as Std;
+use gantry_api::stdcopy::{HEADER, Stream as Std, header};
 use gantry_api::time::parse_bound;
 use gantry_engine::{LogLine, LogOptions};
 use gantry_model::container::Program;
@@ -28,10 +28,11 @@ pub(super) async fn logs(daemon: Shared, Path(id): Path<String>, call: Call) -> 
     let content_type = if shape.tty || !call.since(42) { stream::RAW } else { stream::MULTIPLEXED };
     // Available lines are sent together, because a chunk for each line costs more than the line itself.
     let chunks = lines.ready_chunks(TOGETHER).flat_map(move |lines| {
-        let (mut bytes, mut lost) = (BytesMut::new(), None);
+        let size = lines.iter().flatten().map(|line| line.bytes.len() + HEADER).sum();
+        let (mut bytes, mut lost) = (BytesMut::with_capacity(size), None);
         for line in lines {
             match line {
-                Ok(line) => bytes.extend_from_slice(&shape.encode(&line)),
+                Ok(line) => shape.encode(&line, &mut bytes),
                 Err(error) => {
                     let text = format!("{}\n", error.whole());
                     bytes.extend_from_slice(&frame_or_raw(shape.tty, Std::System, text.into()));
@@ -90,18 +91,19 @@ struct Shape {
 }
 
 impl Shape {
-    fn encode(&self, line: &LogLine) -> Bytes {
-        let mut text = BytesMut::with_capacity(line.bytes.len() + 48);
-        if self.timestamps {
-            text.extend_from_slice(timestamp(line.time).as_bytes());
-            text.extend_from_slice(b" ");
+    /// Appends a line to an answer.
+    fn encode(&self, line: &LogLine, answer: &mut BytesMut) {
+        let time = self.timestamps.then(|| timestamp(line.time));
+        let words = time.iter().chain(&self.details);
+        if !self.tty {
+            let length = words.clone().map(|word| word.len() + 1).sum::<usize>() + line.bytes.len();
+            answer.extend_from_slice(&header(std_of(line.stream), u32::try_from(length).unwrap_or(u32::MAX)));
         }
-        if let Some(details) = &self.details {
-            text.extend_from_slice(details.as_bytes());
-            text.extend_from_slice(b" ");
+        for word in words {
+            answer.extend_from_slice(word.as_bytes());
+            answer.extend_from_slice(b" ");
         }
-        text.extend_from_slice(&line.bytes);
-        frame_or_raw(self.tty, std_of(line.stream), text.freeze())
+        answer.extend_from_slice(&line.bytes);
     }
 }
 
@@ -127,10 +129,15 @@ mod tests {
             time: "2026-01-02T03:04:05.1Z".parse().unwrap(),
             bytes: Bytes::from_static(b"oh\n"),
         };
+        let encode = |shape: &Shape| {
+            let mut answer = BytesMut::new();
+            shape.encode(&line, &mut answer);
+            answer
+        };
         let plain = Shape { tty: true, timestamps: true, details: None };
-        assert_eq!(plain.encode(&line), "2026-01-02T03:04:05.100000000Z oh\n");
+        assert_eq!(encode(&plain), "2026-01-02T03:04:05.100000000Z oh\n");
         let framed = Shape { tty: false, timestamps: false, details: Some("a=b".into()) };
-        assert_eq!(&framed.encode(&line)[..], b"\x02\0\0\0\0\0\0\x07a=b oh\n");
+        assert_eq!(&encode(&framed)[..], b"\x02\0\0\0\0\0\0\x07a=b oh\n");
     }
 
     #[test]
