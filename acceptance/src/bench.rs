@@ -17,6 +17,7 @@ pub mod router;
 pub mod runtime;
 pub mod services;
 pub mod starts;
+pub mod switching;
 
 use std::time::{Duration, Instant};
 

@@ -12,6 +12,7 @@ pub mod docker;
 pub mod http;
 pub mod image;
 pub mod layout;
+pub mod made_registry;
 pub mod newest;
 pub mod nodes;
 pub mod packages;

@@ -55,7 +55,7 @@ pub fn run() -> Result<(), String> {
     Ok(())
 }
 
-fn expect(docker: &Docker, args: &[&str]) -> Result<(), String> {
+pub(super) fn expect(docker: &Docker, args: &[&str]) -> Result<(), String> {
     let answer = docker.try_run(args);
     if answer.code == 0 { Ok(()) } else { Err(format!("docker {}: {}", args.join(" "), answer.err)) }
 }

@@ -58,6 +58,8 @@ pub fn run() -> Result<(), String> {
 pub(super) enum Part {
     Resident,
     Private,
+    /// Each page is divided among the processes that have it.
+    Proportional,
 }
 
 /// The sum over all these processes, in KiB.
@@ -75,6 +77,7 @@ fn memory(pid: u32, part: Part) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
     let wanted: &[&str] = match part {
         Part::Resident => &["Rss:"],
+        Part::Proportional => &["Pss:"],
         Part::Private => &["Private_Clean:", "Private_Dirty:"],
     };
     let lines = text.lines().filter(|l| wanted.iter().any(|w| l.starts_with(w)));

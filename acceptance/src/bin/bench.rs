@@ -3,7 +3,7 @@
 
 use acceptance::bench::{
     applications, build, burst, day, engine, functions, images, jobs, memory, network, router, runtime,
-    services, starts,
+    services, starts, switching,
 };
 use std::process::ExitCode;
 
@@ -26,6 +26,14 @@ const ALL: &[Bench] = &[
     ("services", services::run),
     ("burst", burst::run),
     ("starts", many_starts),
+    ("switching", switching::run),
+];
+
+/// Parts of benchmarks, which run alone only if they are named.
+const PARTS: &[Bench] = &[
+    ("switching-pulls", switching::pulls),
+    ("switching-logs", switching::logs),
+    ("switching-idle", switching::idle),
 ];
 
 /// Uses `--count N`, or the default of the benchmark.
@@ -47,16 +55,17 @@ fn main() -> ExitCode {
     if let Some(at) = wanted.iter().position(|w| w == "--count") {
         wanted.drain(at..wanted.len().min(at + 2));
     }
-    let known = |name: &String| ALL.iter().any(|(n, _)| n == name);
+    let known = |name: &String| ALL.iter().chain(PARTS).any(|(n, _)| n == name);
     if let Some(unknown) = wanted.iter().find(|w| !known(w)) {
         eprintln!(
             "bench: unknown name {unknown:?}; there are: {}",
-            ALL.iter().map(|(n, _)| *n).collect::<Vec<_>>().join(", ")
+            ALL.iter().chain(PARTS).map(|(n, _)| *n).collect::<Vec<_>>().join(", ")
         );
         return ExitCode::FAILURE;
     }
     let mut outcome = ExitCode::SUCCESS;
-    for (name, measure) in ALL.iter().filter(|(n, _)| wanted.is_empty() || wanted.iter().any(|w| w == n)) {
+    let named = ALL.iter().chain(PARTS).filter(|(n, _)| wanted.iter().any(|w| w == n));
+    for (name, measure) in if wanted.is_empty() { ALL.iter().collect() } else { named.collect::<Vec<_>>() } {
         println!("\n## {name}");
         if let Err(why) = measure() {
             eprintln!("bench {name}: {why}");

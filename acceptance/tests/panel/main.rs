@@ -51,7 +51,7 @@ volumes: {data: {}}
 ";
 
 /// The disk of the machine that runs the tests is not their matter.
-const RULES: &str = r#"{"off": ["DiskFull"]}"#;
+const RULES: &str = r#"{"off": ["DiskFull", "DiskFilling"]}"#;
 
 /// `admin`, `correct horse`.
 const USERS: &str = "admin:$2b$05$TfxnrIatcOaumwlwEeQn9u.LomZ392I.m.038r5J/60SYLAWgC4ie";
