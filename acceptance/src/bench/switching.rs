@@ -40,7 +40,7 @@ struct Pair {
 
 impl Pair {
     fn start() -> Result<Pair, String> {
-        let (tree, nodes) = (newest::docker()?, Nodes::up("switch", 1));
+        let (tree, nodes) = (newest::docker()?, Nodes::up("bench", 1));
         let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
         let dockerd = Dockerd::start_from(&tree, &netns, &nodes.registry())?;
         let own = nodes.docker(1).by(tree.join("usr/bin/docker"));

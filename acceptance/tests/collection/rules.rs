@@ -22,6 +22,11 @@ fn explanation(gantry: &Docker) -> String {
     gantry.ok_args(&["system", "gc", "--explain", "--format", "{{.Name}} {{.Fate}}: {{.Why}}"])
 }
 
+/// The events of one kind so far. A relative time would be cut to whole seconds.
+fn events(docker: &Docker, action: &str) -> String {
+    docker.ok(&format!("events --since 1h --until {} --filter event={action}", jiff::Timestamp::now()))
+}
+
 /// Runs a container that writes into a new anonymous volume, and removes it. Returns the volume.
 fn left_volume(docker: &Docker, image: &str) -> String {
     let id = docker.ok(&format!("create --network none -v /data {image} touch /data/file"));
@@ -91,7 +96,7 @@ fn by_age() {
     assert!(server.disk.used() + 14 <= before, "{before} % before, and {} % now", server.disk.used());
 
     // What the removals have left survives the daemon, and so do the reasons.
-    let events = docker.ok("events --since 1h --until 0s --filter event=collect");
+    let events = events(docker, "collect");
     has(&events, &[&format!("name={unused}"), &format!("container collect {forgotten}"), "builder collect"]);
     let figures = http::request(docker.socket(), "GET", "/metrics", "").body;
     has(&figures, &[r#"gantry_collected_total{kind="image"} 3"#]);
@@ -136,7 +141,7 @@ fn warning() {
 
     let ballast = server.disk.fill(78);
     wait::until("an alert and an event", SOON, || {
-        let told = docker.get("gantry/alerts")?.to_string() + &docker.ok("events --since 1h --until 0s");
+        let told = docker.get("gantry/alerts")?.to_string() + &events(docker, "disk-filling");
         wait::that(told.contains("DiskFilling") && told.contains("daemon disk-filling"), told)
     });
     has(&warnings().expect("info"), &["fills up"]);
