@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | [`settings`] | flags and daemon.json | |
 //! | [`start`] | opens the parts, serves, and closes them, in a fixed order | SIGTERM, SIGINT |
+//! | [`systemd`] | its sockets, readiness, the watchdog, the cgroup of what outlives the daemon | a clock |
 //! | [`server`], [`listen`] | sockets, connections, the version prefix, hijacking with `200 OK` | clients |
 //! | [`registry`] | Gantry's own registry, beside the daemon or alone | clients |
 //! | [`http`] | errors, requests, streamed answers, hijacked sessions | |
@@ -40,6 +41,7 @@ pub mod routes;
 pub mod server;
 pub mod settings;
 pub mod start;
+pub mod systemd;
 pub mod telemetry;
 
 use settings::Invocation;
@@ -70,6 +72,13 @@ pub fn main(args: &[String]) -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Ok(Invocation::Validate(settings)) => return validate(&settings),
+        Ok(Invocation::Halt(settings)) => {
+            start::init_log(&settings.log_level, settings.log_format);
+            return exit_code(start::halt::run(*settings));
+        }
+        Ok(Invocation::HandOver(cgroup)) => {
+            return exit_code(systemd::Keepers::open(&cgroup).and_then(|keepers| keepers.gather()));
+        }
         Ok(Invocation::Run(settings)) => *settings,
         Err(error) => {
             eprintln!("gantry daemon: {}", http::error::chain(&error));
@@ -80,7 +89,11 @@ pub fn main(args: &[String]) -> ExitCode {
         telemetry::begin();
     }
     start::init_log(&settings.log_level, settings.log_format);
-    match start::run(settings) {
+    exit_code(start::run(settings))
+}
+
+fn exit_code(outcome: Result<(), impl std::error::Error + 'static>) -> ExitCode {
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("gantry daemon: {}", http::error::chain(&error));

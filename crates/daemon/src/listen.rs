@@ -1,11 +1,12 @@
 //! The sockets on which the API is served: unix sockets with Docker's permissions, TCP behind mutual TLS.
 
-use crate::settings::{Host, TlsFiles};
+use crate::settings::{Host, Settings, TlsFiles};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -66,8 +67,8 @@ pub enum ListenError {
 
 /// A socket that accepts connections.
 pub enum Listener {
-    /// A unix socket. Its file is removed at the end.
-    Unix(UnixListener, SocketFile),
+    /// A unix socket. Its file is removed at the end, unless it is systemd's.
+    Unix(UnixListener, Option<SocketFile>),
     /// TCP with TLS.
     Tls(TcpListener, TlsAcceptor),
     /// Clients that come through the cluster.
@@ -83,6 +84,48 @@ impl Drop for SocketFile {
         // It does not matter if the file is already gone.
         let _ = std::fs::remove_file(&self.0);
     }
+}
+
+/// The sockets that systemd has opened, and the addresses of the settings that are not among them.
+pub async fn all(settings: &Settings, activated: Vec<OwnedFd>) -> Result<Vec<Listener>, ListenError> {
+    let (tls, group) = (settings.tls.as_ref(), settings.group.as_deref());
+    let adopted = activated.into_iter().map(|socket| adopt(socket, tls, group));
+    let (served, mut listeners): (Vec<Host>, Vec<Listener>) = adopted.collect::<Result<_, _>>()?;
+    for host in settings.hosts.iter().filter(|host| !served.iter().any(|served| is_same(served, host))) {
+        listeners.push(open(host, tls, group).await?);
+    }
+    Ok(listeners)
+}
+
+/// /var/run and /run are one folder.
+fn is_same(one: &Host, other: &Host) -> bool {
+    match (one, other) {
+        (Host::Unix(one), Host::Unix(other)) => {
+            one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
+        }
+        _ => one == other,
+    }
+}
+
+/// Takes a socket that listens already. The rules are those of [`open`]: no TCP without TLS, and no socket without a file,
+/// which every user could reach.
+fn adopt(fd: OwnedFd, tls: Option<&TlsFiles>, group: Option<&str>) -> Result<(Host, Listener), ListenError> {
+    let failed = || socket("take", "a socket of systemd");
+    let refused = |act| socket(act, "a socket of systemd")(std::io::ErrorKind::PermissionDenied.into());
+    rustix::io::ioctl_fionbio(&fd, true).map_err(|errno| failed()(errno.into()))?;
+    let unix = std::os::unix::net::UnixListener::from(fd);
+    let Ok(address) = unix.local_addr() else {
+        let acceptor = acceptor(tls.ok_or_else(|| refused("listen without TLS on"))?)?;
+        let listener = TcpListener::from_std(OwnedFd::from(unix).into()).map_err(failed())?;
+        let address = listener.local_addr().map_err(failed())?;
+        return Ok((Host::Tcp(address.to_string()), Listener::Tls(listener, acceptor)));
+    };
+    let path = address.as_pathname().ok_or_else(|| refused("listen without a file on"))?;
+    if let Some(name) = group {
+        let id = group_id(name).ok_or_else(|| ListenError::NoGroup(name.to_owned()))?;
+        std::os::unix::fs::chown(path, None, Some(id)).map_err(socket("set the group of", path.display()))?;
+    }
+    Ok((Host::Unix(path.to_owned()), Listener::Unix(UnixListener::from_std(unix).map_err(failed())?, None)))
 }
 
 /// Opens an address. A unix socket is for root and one group: the named one, which must exist, or `docker`.
@@ -133,7 +176,7 @@ async fn unix(path: &Path, group: Option<&str>) -> Result<Listener, ListenError>
     std::fs::set_permissions(&fresh, std::fs::Permissions::from_mode(mode))
         .map_err(socket("set the permissions of", path.display()))?;
     std::fs::rename(&fresh, path).map_err(socket("rename into place", path.display()))?;
-    Ok(Listener::Unix(listener, SocketFile(path.to_owned())))
+    Ok(Listener::Unix(listener, Some(SocketFile(path.to_owned()))))
 }
 
 /// Finds a group by its name or number.
@@ -196,6 +239,19 @@ mod tests {
         assert!(matches!(open(&host, None, None).await, Err(ListenError::Taken(_))));
         drop(first);
         assert!(!path.exists());
+    }
+
+    #[tokio::test]
+    async fn a_socket_of_systemd_stands_for_its_address_and_keeps_its_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("x.sock");
+        let given = std::os::unix::net::UnixListener::bind(&path).unwrap();
+        let settings = Settings { hosts: vec![Host::Unix(path.clone())], ..Settings::default() };
+        assert_eq!(all(&settings, vec![given.into()]).await.unwrap().len(), 1);
+        assert!(path.exists());
+        let plain = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let refusal = all(&settings, vec![plain.into()]).await.err().unwrap();
+        assert_eq!(refusal.to_string(), "listen without TLS on a socket of systemd");
     }
 
     #[tokio::test]

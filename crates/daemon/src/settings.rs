@@ -23,6 +23,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+/// Parent cgroup of containers, unless a setting names another.
+const CGROUP_PARENT: &str = "gantry";
+
 /// Why the settings are refused.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
@@ -115,6 +118,9 @@ pub enum SettingsError {
         "authorization plug-in {0:?} can't be asked: plug-ins are not supported; serve the API to trusted clients only, and take the setting out"
     )]
     AuthorizationPlugin(String),
+    /// There is no cgroup to which processes could be handed over.
+    #[error("--hand-over needs --delegated-cgroup")]
+    NoDelegation,
     /// The default runtime is not among the runtimes.
     #[error("default runtime {0:?} is not configured: add it with --add-runtime {0}=/path/to/it")]
     NoSuchRuntime(String),
@@ -190,6 +196,8 @@ pub struct Settings {
     pub runtime_path: Option<PathBuf>,
     /// Parent cgroup of all containers.
     pub cgroup_parent: String,
+    /// The cgroup that the service manager has set aside for all that outlives the daemon.
+    pub delegated_cgroup: Option<String>,
     /// `error`, `warn`, `info`, `debug`, `trace`.
     pub log_level: String,
     /// Format of log lines.
@@ -272,7 +280,8 @@ impl Default for Settings {
             runtimes: BTreeMap::new(),
             default_runtime: OWN_RUNTIMES[0].to_owned(),
             runtime_path: None,
-            cgroup_parent: "gantry".to_owned(),
+            cgroup_parent: CGROUP_PARENT.to_owned(),
+            delegated_cgroup: None,
             log_level: "info".to_owned(),
             log_format: LogFormat::Text,
             node_name: None,
@@ -320,6 +329,10 @@ pub enum Invocation {
     Version,
     /// Check the settings, and report those without effect.
     Validate(Box<Settings>),
+    /// Stop all containers, while no daemon runs.
+    Halt(Box<Settings>),
+    /// Move the processes that a daemon has left into this delegated cgroup.
+    HandOver(String),
     /// Run the daemon.
     Run(Box<Settings>),
 }
@@ -341,14 +354,22 @@ pub fn read(args: &[String]) -> Result<Invocation, SettingsError> {
         Some(path) => file::read(&path, &mut settings.warnings)?,
         None => Vec::new(),
     };
-    let validate = flags.iter().any(|(name, value)| name == "validate" && value != "false");
+    let is_on = |switch: &str| flags.iter().any(|(name, value)| name == switch && value != "false");
+    let (validate, halt, hand_over) = (is_on("validate"), is_on("halt"), is_on("hand-over"));
     let mut tls = Tls::default();
     for (name, value) in from_file.into_iter().chain(flags) {
         apply(&mut settings, &mut tls, &name, &value)?;
     }
     finish(&mut settings, tls)?;
     let settings = Box::new(settings);
-    Ok(if validate { Invocation::Validate(settings) } else { Invocation::Run(settings) })
+    Ok(match () {
+        () if validate => Invocation::Validate(settings),
+        () if halt => Invocation::Halt(settings),
+        () if hand_over => {
+            Invocation::HandOver(settings.delegated_cgroup.ok_or(SettingsError::NoDelegation)?)
+        }
+        () => Invocation::Run(settings),
+    })
 }
 
 #[derive(Default)]
@@ -363,7 +384,8 @@ struct Tls {
 fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Result<(), SettingsError> {
     let text = || value.to_owned();
     match name {
-        "config-file" | "validate" => {}
+        "config-file" | "validate" | "halt" | "hand-over" => {}
+        "delegated-cgroup" => settings.delegated_cgroup = Some(value.trim_matches('/').to_owned()),
         "data-root" => settings.data_root = value.into(),
         "run-root" | "exec-root" => settings.run_root = value.into(),
         "hosts" => settings.hosts.push(host(value)?),
@@ -454,6 +476,11 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
 fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
     if settings.hosts.is_empty() {
         settings.hosts.push(Host::Unix("/run/gantry.sock".into()));
+    }
+    if let Some(delegated) =
+        settings.delegated_cgroup.as_ref().filter(|_| settings.cgroup_parent == CGROUP_PARENT)
+    {
+        settings.cgroup_parent.clone_from(delegated);
     }
     settings.tls = match (tls.wanted, tls.ca, tls.cert, tls.key) {
         (false, ..) => None,

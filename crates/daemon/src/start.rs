@@ -2,12 +2,13 @@
 //!
 //! Start: settings · log · lock of the data folder · registry (other nodes may already pull) · images ·
 //! networks · engine (finds its containers again) · cluster · builder · sockets (last, so that the first answer is
-//! correct) · pidfile.
+//! correct) · pidfile · word to systemd.
 //!
 //! Stop (SIGTERM, SIGINT): no new connections · running requests get five seconds to end · registry · builds · cluster
 //! (the node's tasks keep running) · engine (its records are already durable; monitors and containers keep
 //! running) · networks · socket files and pidfile.
 
+pub mod halt;
 mod parts;
 
 use crate::alerts::{self, Alerts};
@@ -29,15 +30,17 @@ use crate::registry::{RegistryError, RunningRegistry};
 use crate::routes;
 use crate::server;
 use crate::settings::{LogFormat, Settings, SettingsError};
+use crate::systemd::{self, Keepers, Manager};
 use crate::telemetry::{self, Tap};
 use gantry_builder::{Builder, BuilderConfig};
 use gantry_cluster::{Cluster, ClusterConfig};
-use gantry_engine::{Engine, Event};
+use gantry_engine::{Engine, EngineConfig, Event};
 use gantry_images::Store;
 use gantry_model::container::NetworkMode;
-use gantry_network::Networks;
+use gantry_network::{NetworkConfig, Networks};
 use gantry_registry::Registry;
 use gantry_router::Front;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,6 +106,12 @@ pub enum StartError {
     /// The cluster cannot be opened.
     #[error("take this node's part in its cluster up again")]
     Cluster(#[source] gantry_cluster::Error),
+    /// The cgroup for what outlives the daemon cannot be used.
+    #[error("use the cgroup of --delegated-cgroup")]
+    Delegation(#[source] gantry_linux::cgroup::CgroupError),
+    /// Some containers go on although the machine goes down.
+    #[error("stop all containers: {0} of them did not end")]
+    Halt(usize),
     /// A background thread died.
     #[error("{act} was interrupted")]
     Interrupted {
@@ -166,23 +175,32 @@ pub fn init_log(level: &str, format: LogFormat) {
 
 /// Runs until SIGTERM or SIGINT.
 pub fn run(settings: Settings) -> Result<(), StartError> {
+    // This comes first: nothing else may take their numbers, and no child may inherit them.
+    let activated = systemd::sockets()
+        .map_err(|source| StartError::System { act: "take the sockets of systemd", source })?;
+    on_threads(serve(settings, activated))
+}
+
+fn on_threads(work: impl Future<Output = Result<(), StartError>>) -> Result<(), StartError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("gantry")
         .build()
         .map_err(|source| StartError::System { act: "start the threads of the daemon", source })?;
-    let result = runtime.block_on(serve(settings));
+    let result = runtime.block_on(work);
     // Blocking work without a caller (such as a cancelled unpack) must not delay the exit.
     runtime.shutdown_timeout(Duration::from_secs(2));
     result
 }
 
-async fn serve(settings: Settings) -> Result<(), StartError> {
+async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartError> {
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
     let lock = DataLock::claim(&settings.data_root)?;
     std::fs::create_dir_all(&settings.run_root).map_err(file("make the run folder", &settings.run_root))?;
+    let keepers = settings.delegated_cgroup.as_deref().map(Keepers::open).transpose();
+    let keepers = keepers.map_err(StartError::Delegation)?;
     let registry = match settings.own_registry.listen {
         Some(address) => {
             let folder = settings.data_root.join("registry");
@@ -194,10 +212,7 @@ async fn serve(settings: Settings) -> Result<(), StartError> {
     let content = registry.as_ref().map(|running| Arc::clone(&running.registry));
     let daemon = open(settings, content, clients).await?;
     let mut listeners = vec![Listener::Cluster(arrivals)];
-    for host in &daemon.settings.hosts {
-        let (tls, group) = (daemon.settings.tls.as_ref(), daemon.settings.group.as_deref());
-        listeners.push(listen::open(host, tls, group).await?);
-    }
+    listeners.extend(listen::all(&daemon.settings, activated).await?);
     let figures = match daemon.settings.metrics_addr {
         Some(address) => Some(listen::plain(address).await?),
         None => None,
@@ -205,7 +220,7 @@ async fn serve(settings: Settings) -> Result<(), StartError> {
     let pidfile = daemon.settings.pidfile.as_deref().map(Pidfile::write).transpose()?;
     let hosts: Vec<String> = daemon.settings.hosts.iter().map(ToString::to_string).collect();
     tracing::info!(version = env!("CARGO_PKG_VERSION"), api = %hosts.join(" "), "daemon is ready");
-    serve_until_told(&daemon, listeners, figures).await?;
+    serve_until_told(&daemon, listeners, figures, keepers).await?;
     tracing::info!("daemon ends; containers live on");
     if let Some(registry) = registry {
         registry.end(GRACE).await;
@@ -234,14 +249,7 @@ async fn open(
     let engine_config = parts::engine_config(&settings, &name)?;
     let network_config = parts::network_config(&settings)?;
     let registries = settings.reach.registries()?;
-    let root = settings.data_root.clone();
-    let folder = root.join("images");
-    let images = blocking("opening the images", move || Store::open(folder)).await?;
-    let images = images.map_err(|source| StartError::Images { path: root.clone(), source })?;
-    let networks = blocking("opening the networks", move || Networks::open(network_config)).await?;
-    let networks = networks.map_err(StartError::Networks)?;
-    let engine = Engine::open(engine_config, Arc::clone(&images), Arc::clone(&networks)).await;
-    let engine = engine.map_err(|source| StartError::Engine { path: root, source })?;
+    let (images, networks, engine) = open_engine(engine_config, network_config).await?;
     let puller = Arc::new(Puller::new(Arc::clone(&images), registries));
     let id = identity(&settings.data_root)?;
     let front = front::open(&settings)
@@ -284,6 +292,22 @@ async fn open(
         listeners,
     };
     Ok(Arc::new(daemon))
+}
+
+/// Opens the engine, and what it stands on.
+async fn open_engine(
+    config: EngineConfig,
+    network_config: NetworkConfig,
+) -> Result<(Arc<Store>, Arc<Networks>, Engine), StartError> {
+    let root = config.data_dir.clone();
+    let folder = root.join("images");
+    let images = blocking("opening the images", move || Store::open(folder)).await?;
+    let images = images.map_err(|source| StartError::Images { path: root.clone(), source })?;
+    let networks = blocking("opening the networks", move || Networks::open(network_config)).await?;
+    let networks = networks.map_err(StartError::Networks)?;
+    let engine = Engine::open(config, Arc::clone(&images), Arc::clone(&networks)).await;
+    let engine = engine.map_err(|source| StartError::Engine { path: root, source })?;
+    Ok((images, networks, engine))
 }
 
 /// The address at which containers in the default network reach the host.
@@ -373,6 +397,7 @@ async fn serve_until_told(
     daemon: &Arc<Daemon>,
     listeners: Vec<Listener>,
     figures: Option<TcpListener>,
+    keepers: Option<Keepers>,
 ) -> Result<(), StartError> {
     let act = "listen for signals";
     let mut term = signal(SignalKind::terminate()).map_err(|source| StartError::System { act, source })?;
@@ -404,6 +429,12 @@ async fn serve_until_told(
             }
         });
     }
+    let manager = Manager::of_this_process();
+    tasks.spawn(manager.clone().reassure(Arc::clone(daemon), stop.clone()));
+    if let Some(keepers) = keepers {
+        tasks.spawn(keepers.gather_regularly(stop.clone()));
+    }
+    manager.tell("READY=1");
     loop {
         tokio::select! {
             _ = term.recv() => break,
@@ -411,6 +442,7 @@ async fn serve_until_told(
             _ = hangup.recv() => tracing::info!("SIGHUP: settings are read at start only; restart the daemon, containers live on"),
         }
     }
+    manager.tell("STOPPING=1");
     stop.cancel();
     tasks.close();
     if tokio::time::timeout(GRACE, tasks.wait()).await.is_err() {

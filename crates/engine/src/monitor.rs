@@ -44,6 +44,8 @@ pub(crate) fn spawn(executable: &Path, id: &str, dir: &Path) -> Result<Spawned> 
         .arg0("gantry-runtime")
         .args(["monitor", "--early"])
         .arg(dir)
+        // It is the daemon's. runc would give it to the container, and wait until that says it is ready.
+        .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(log)

@@ -130,8 +130,14 @@ impl Networks {
     /// Removes everything: sandboxes, links, routes, the nftables table, the resolver and the files.
     /// Continues after a failure, and returns the first one.
     pub fn destroy(&self) -> Result<()> {
+        let taken_down = self.take_down();
+        self.store.remove().and(taken_down)
+    }
+
+    /// Removes what a reboot removes. The networks' definitions stay, and the next [`Networks::open`] makes them again.
+    pub fn take_down(&self) -> Result<()> {
         let mut failure = self.retain_sandboxes(|_| false).err();
-        failure = self.leave_overlay().err().or(failure);
+        failure = self.withdraw_overlay().err().or(failure);
         let bridges: Vec<String> = {
             let mut inner = self.lock();
             let gone = std::mem::take(&mut inner.networks);
@@ -152,7 +158,6 @@ impl Networks {
         }
         failure = self.host.remove_table().err().or(failure);
         self.dns.end();
-        failure = self.store.remove().err().or(failure);
         failure.map_or(Ok(()), Err)
     }
 

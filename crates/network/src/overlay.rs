@@ -265,6 +265,13 @@ impl Networks {
         self.apply_known(followed.take().as_deref(), None)
     }
 
+    /// Takes the cluster's networks out of the kernel. The saved state stays for the next start.
+    pub(crate) fn withdraw_overlay(&self) -> Result<()> {
+        let mut followed = self.overlay.following.lock().unwrap_or_else(PoisonError::into_inner);
+        self.overlay.learn(None);
+        self.apply_known(followed.take().as_deref(), None)
+    }
+
     /// Updates the node from one state to another.
     pub(crate) fn apply_known(&self, old: Option<&OverlayState>, state: Option<&OverlayState>) -> Result<()> {
         self.sync_overlay()?;

@@ -4,17 +4,25 @@ use super::{Pair, SettingsError};
 use serde_json::Value;
 use std::path::Path;
 
+/// The file that the package's units name. It alone may be missing.
+const USUAL: &str = "/etc/gantry/daemon.json";
+
 /// Keys of the file that differ from the name of the flag.
 const RENAMED: [(&str, &str); 1] = [("host-gateway-ip", "host-gateway-ips")];
 
 /// Reads the file as pairs of key and text. Lists and maps become several pairs. Adds a warning for each
 /// value that has no effect.
 pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Pair>, SettingsError> {
-    let text = std::fs::read(path).map_err(|source| SettingsError::ReadFile {
-        what: "configuration file",
-        path: path.to_owned(),
-        source,
-    })?;
+    let text = match std::fs::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound && path == Path::new(USUAL) => {
+            return Ok(Vec::new());
+        }
+        read => read.map_err(|source| SettingsError::ReadFile {
+            what: "configuration file",
+            path: path.to_owned(),
+            source,
+        })?,
+    };
     let parsed: serde_json::Map<String, Value> = serde_json::from_slice(&text)
         .map_err(|source| SettingsError::ParseFile { path: path.to_owned(), source })?;
     let mut pairs = Vec::new();

@@ -82,6 +82,11 @@ The cluster
       --cluster-heartbeat-ms MS    Pace of heartbeats and elections (for tests)
       --label KEY=VALUE            Label of this daemon, repeatable
 
+Under systemd (docs/install.md)
+      --delegated-cgroup PATH      Cgroup for all that outlives the daemon: containers, their monitors, resolver and router
+      --hand-over                  Move such processes of a daemon that has ended there, and end
+      --halt                       Stop all containers as at a shutdown of the machine, and end. No daemon may run
+
 Logs
   -D, --debug                      Same as --log-level debug
   -l, --log-level LEVEL            error, warn, info (default), debug, trace
@@ -98,7 +103,9 @@ pub(super) enum Parsed {
 }
 
 /// Flags without a value.
-const SWITCHES: [&str; 23] = [
+const SWITCHES: [&str; 25] = [
+    "halt",
+    "hand-over",
     "allow-direct-routing",
     "cri-containerd",
     "icc",

@@ -42,6 +42,17 @@ impl Containers {
         .await
     }
 
+    /// Stops a container because the machine goes down. This is not the user's stop, so its restart policy still holds.
+    pub async fn halt(&self, reference: &str) -> Result<()> {
+        let container = self.directory.find(reference)?;
+        let Some(run) = container.run() else { return Ok(()) };
+        let (signal, patience) = {
+            let record = container.record();
+            (stop_signal(&record), self.patience(&record, None))
+        };
+        self.end_run(&container, run, signal, patience).await
+    }
+
     pub(crate) async fn stop_container(
         &self,
         container: &Arc<Container>,
@@ -59,6 +70,17 @@ impl Containers {
             record.stopped_by_user = true;
             (signal.unwrap_or_else(|| stop_signal(&record)), self.patience(&record, timeout))
         };
+        self.end_run(container, run, signal, patience).await
+    }
+
+    /// Sends a signal, then SIGKILL when the time is over, and waits until the end is on the disk.
+    async fn end_run(
+        &self,
+        container: &Arc<Container>,
+        run: Run,
+        signal: i32,
+        patience: Option<Duration>,
+    ) -> Result<()> {
         let gone = match self.signal_run(container, &run, signal).await {
             Ok(()) => self.gone_within(&run, container, patience).await,
             // Any number is allowed as a stop signal, even if Linux does not have it. Then the process never

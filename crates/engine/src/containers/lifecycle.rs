@@ -325,6 +325,9 @@ impl Containers {
 
     /// Starts a container again after a pause, unless this is cancelled.
     pub(crate) fn schedule_restart(&self, container: &Arc<Container>, pause: Duration) {
+        if !self.context.config.restarts {
+            return;
+        }
         let token = CancellationToken::new();
         container.restart.lock().unwrap_or_else(PoisonError::into_inner).pending = Some(token.clone());
         let (this, container) = (self.clone(), Arc::clone(container));

@@ -1,0 +1,131 @@
+//! What the daemon owes to systemd: it takes its sockets (sd_listen_fds(3)), and says when it is ready and that it still
+//! works (sd_notify(3)). Without systemd none of this does anything.
+
+mod keepers;
+
+pub use keepers::Keepers;
+
+use crate::daemon::Daemon;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio_util::sync::CancellationToken;
+
+/// The number of the first socket.
+const FIRST_SOCKET: i32 = 3;
+/// The daemon is examined so often within the watchdog's time, so one slow answer does not end it.
+const EXAMINATIONS: u32 = 4;
+
+/// The number in a variable, if another variable says that it is meant for this process.
+fn own_number(name: &str, addressee: &str) -> Option<u64> {
+    let number = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();
+    number(name).filter(|_| number(addressee) == Some(std::process::id().into()))
+}
+
+/// Takes the sockets with which this process was started. Call it once, before any file is opened.
+pub fn sockets() -> io::Result<Vec<OwnedFd>> {
+    let count = own_number("LISTEN_FDS", "LISTEN_PID").unwrap_or(0);
+    let take = |(number, _)| {
+        let socket = gantry_linux::process::inherited_fd(number)?;
+        rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
+        Ok(socket)
+    };
+    (FIRST_SOCKET..).zip(0..count).map(take).collect()
+}
+
+/// The service manager that has started the daemon, if there is one.
+#[derive(Debug, Clone)]
+pub struct Manager {
+    address: Option<SocketAddr>,
+    watchdog: Option<Duration>,
+}
+
+impl Manager {
+    /// The one that the environment names.
+    pub fn of_this_process() -> Self {
+        let address = std::env::var("NOTIFY_SOCKET").ok().and_then(|name| match name.strip_prefix('@') {
+            Some(name) => SocketAddr::from_abstract_name(name).ok(),
+            None => SocketAddr::from_pathname(name).ok(),
+        });
+        Self { address, watchdog: own_number("WATCHDOG_USEC", "WATCHDOG_PID").map(Duration::from_micros) }
+    }
+
+    /// Sends a message.
+    pub fn tell(&self, message: &str) {
+        let Some(address) = &self.address else { return };
+        let sent = UnixDatagram::unbound().and_then(|socket| {
+            socket.set_write_timeout(Some(Duration::from_secs(5)))?;
+            socket.send_to_addr(message.as_bytes(), address)
+        });
+        if let Err(error) = sent {
+            tracing::warn!(%error, told = message, "send a message to systemd");
+        }
+    }
+
+    /// Feeds the watchdog as long as the daemon works.
+    pub async fn reassure(self, daemon: Arc<Daemon>, stop: CancellationToken) {
+        stop.run_until_cancelled(self.feed_watchdog(|| examine(Arc::clone(&daemon)))).await;
+    }
+
+    async fn feed_watchdog<F: Future<Output = io::Result<()>>>(&self, examine: impl Fn() -> F) {
+        let Some(time) = self.watchdog else { return };
+        loop {
+            match examine().await {
+                Ok(()) => self.tell("WATCHDOG=1"),
+                Err(error) => tracing::warn!(%error, "ask the daemon whether it works"),
+            }
+            tokio::time::sleep(time / EXAMINATIONS).await;
+        }
+    }
+}
+
+/// Ends well only if the API answers, a thread for blocking work is to be had, and nobody holds the records of containers,
+/// images or networks for ever. The cluster is not asked: a restart would not bring other managers back.
+async fn examine(daemon: Arc<Daemon>) -> io::Result<()> {
+    let (mut client, served) = UnixStream::pair()?;
+    daemon.clients.send(served).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
+    client.write_all(b"HEAD /_ping HTTP/1.1\r\nHost: gantry\r\nConnection: close\r\n\r\n").await?;
+    let mut answer = String::new();
+    client.read_to_string(&mut answer).await?;
+    if !answer.starts_with("HTTP/1.1 200") {
+        return Err(io::Error::other(format!("it answers {:?}", answer.lines().next().unwrap_or_default())));
+    }
+    let read_all =
+        move || drop((daemon.engine.containers.list(), daemon.images.list(), daemon.networks.list()));
+    Ok(tokio::task::spawn_blocking(read_all).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[tokio::test]
+    async fn the_watchdog_is_fed_only_after_a_good_examination() {
+        let folder = tempfile::tempdir().unwrap();
+        let systemd = UnixDatagram::bind(folder.path().join("notify")).unwrap();
+        systemd.set_nonblocking(true).unwrap();
+        let manager =
+            Manager { address: systemd.local_addr().ok(), watchdog: Some(Duration::from_millis(4)) };
+        let (count, stop) = (Cell::new(0), CancellationToken::new());
+        let examine = || async {
+            match count.replace(count.get() + 1) {
+                0 | 2 => Ok(()),
+                1 => Err(io::ErrorKind::BrokenPipe.into()),
+                _ => {
+                    stop.cancel();
+                    std::future::pending().await
+                }
+            }
+        };
+        stop.run_until_cancelled(manager.feed_watchdog(examine)).await;
+        let mut message = [0; 10];
+        assert_eq!(std::iter::from_fn(|| systemd.recv(&mut message).ok()).count(), 2);
+        assert_eq!(&message, b"WATCHDOG=1");
+    }
+}
