@@ -2,6 +2,7 @@
 //! command.
 
 mod applications;
+mod as_docker;
 mod containers;
 mod errors;
 mod images;
@@ -27,6 +28,7 @@ fn main() -> ExitCode {
         services::CASES,
         swarm::CASES,
         applications::CASES,
+        as_docker::CASES,
     ]
     .concat();
     suite::run("gantry_cli", || up_with_image("cli", 3), &cases)

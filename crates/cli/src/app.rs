@@ -3,14 +3,19 @@
 use crate::client::Client;
 use crate::command::{Command, playground};
 use crate::context::Context;
+use crate::endpoint::{self, Choice};
 use crate::error::{Error, Result};
-use crate::host::{self, Host, TlsFlags};
+use crate::host::TlsFlags;
+use crate::name::{self, Name};
+use crate::plugin;
 use clap::builder::BoolishValueParser;
-use clap::{ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser};
+use clap::{ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The other tasks of the same executable. Their flags do not belong to the command line.
 const SERVERS: &str = "Servers:
@@ -43,11 +48,14 @@ pub struct Global {
     /// Location of client config files
     #[arg(long, value_name = "DIR")]
     config: Option<PathBuf>,
+    /// Name of the context to use; it goes before the variables and `context use`
+    #[arg(short, long, conflicts_with = "host")]
+    context: Option<String>,
     /// Enable debug mode
     #[arg(short = 'D', long)]
     debug: bool,
-    /// Daemon to connect to: unix:///path or tcp://host:port [default: $GANTRY_HOST, $DOCKER_HOST,
-    /// unix:///run/gantry.sock]
+    /// Daemon to connect to: unix:///path, tcp://host:port or ssh://user@host [default: $GANTRY_HOST,
+    /// $DOCKER_HOST, the context, unix:///run/gantry.sock]
     #[arg(short = 'H', long)]
     host: Option<String>,
     /// Set the logging level ("debug", "info", "warn", "error", "fatal")
@@ -80,37 +88,70 @@ pub struct Global {
 }
 
 impl Global {
-    fn context(&self) -> Result<Context> {
-        let from_environment = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let address = self
-            .host
-            .clone()
-            .or_else(|| from_environment("GANTRY_HOST"))
-            .or_else(|| from_environment("DOCKER_HOST"));
-        let flags = TlsFlags {
-            tls: self.tls,
-            verify: self.tlsverify || from_environment("DOCKER_TLS_VERIFY").is_some(),
-            ca: self.tlscacert.clone(),
-            cert: self.tlscert.clone(),
-            key: self.tlskey.clone(),
-            folder: from_environment("DOCKER_CERT_PATH").map(PathBuf::from),
-        };
-        let host = Host::parse(address.as_deref().unwrap_or(host::DEFAULT), &flags)?;
-        let home =
-            || PathBuf::from(from_environment("HOME").unwrap_or_else(|| "/root".to_owned())).join(".docker");
-        let configured = || from_environment("DOCKER_CONFIG").map(PathBuf::from);
+    /// What flags and variables say about the daemon.
+    fn choice(&self) -> Choice {
+        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let home = || PathBuf::from(variable("HOME").unwrap_or_else(|| "/root".to_owned())).join(".docker");
+        let configured = || variable("DOCKER_CONFIG").map(PathBuf::from);
         let config_folder = self.config.clone().or_else(configured).unwrap_or_else(home);
-        let client = Client::new(host);
+        Choice {
+            context_flag: self.context.clone(),
+            context_variable: variable("DOCKER_CONTEXT"),
+            address: self
+                .host
+                .clone()
+                .or_else(|| variable("GANTRY_HOST"))
+                .or_else(|| variable("DOCKER_HOST")),
+            tls: TlsFlags {
+                tls: self.tls || variable("DOCKER_TLS").is_some(),
+                verify: self.tlsverify || variable("DOCKER_TLS_VERIFY").is_some(),
+                ca: self.tlscacert.clone(),
+                cert: self.tlscert.clone(),
+                key: self.tlskey.clone(),
+                folder: Some(
+                    variable("DOCKER_CERT_PATH").map_or_else(|| config_folder.clone(), PathBuf::from),
+                ),
+            },
+            config_folder,
+        }
+    }
+
+    fn context(&self) -> Result<Context> {
+        let choice = self.choice();
+        let name = choice.current();
+        let client = Client::new(choice.host(&name)?);
         let client = match &self.node {
             Some(node) => client.on_node(node),
             None => client,
         };
-        Ok(Context { client: Arc::new(client), config_folder })
+        Ok(Context { client: Arc::new(client), config_folder: choice.config_folder, name })
+    }
+
+    /// The flags that stand before the command, whatever it is.
+    fn before_command(args: &[OsString]) -> Option<Global> {
+        let flags = args.iter().take(command_place(args)).filter(|arg| *arg != "--help");
+        let matches = with_switches(Global::augment_args(bare_command())).try_get_matches_from(flags).ok()?;
+        Global::from_arg_matches(&matches).ok()
     }
 }
 
+fn bare_command() -> clap::Command {
+    clap::Command::new("gantry").version(VERSION).disable_help_flag(true).disable_version_flag(true)
+}
+
 /// Parses and runs; the result is the exit status.
-pub fn main(args: Vec<OsString>) -> u8 {
+pub fn main(mut args: Vec<OsString>) -> u8 {
+    name::set(args.first().map_or(Name::Gantry, |program| Name::of(program)));
+    // `help run` means `run --help`.
+    let place = command_place(&args);
+    if args.get(place).is_some_and(|word| word == "help") {
+        args.remove(place);
+        args.push("--help".into());
+    }
+    if let Some(error) = become_plugin(&args) {
+        tell(&error, "");
+        return error.exit_status();
+    }
     let matches = match with_switches(App::command()).try_get_matches_from(&args) {
         Ok(matches) => matches,
         Err(error) => return refuse(&error, &args),
@@ -129,6 +170,23 @@ pub fn main(args: Vec<OsString>) -> u8 {
     }
 }
 
+/// Replaces this process by a plug-in, if the command is one. Returns only if it is none, or with the reason why it can't run.
+fn become_plugin(args: &[OsString]) -> Option<Error> {
+    let word = args.get(command_place(args))?.to_str()?;
+    // Users of `docker compose` have containers that the plug-in has made, and Gantry's own command makes services.
+    let prefers_plugin = word == "compose" && name::get() == Name::Docker;
+    if Command::has_subcommand(word) && !prefers_plugin {
+        return None;
+    }
+    let global = Global::before_command(args)?;
+    let choice = global.choice();
+    let plugin = plugin::find(&choice.config_folder, word)?;
+    // The plug-in reads flags and contexts itself, but it would look for Docker's socket.
+    let address =
+        (global.host.is_none() && choice.current() == endpoint::DEFAULT).then(|| choice.default_address());
+    Some(plugin.exec(args, address))
+}
+
 /// The words of the command that clap has found, such as `container run`.
 fn full_name(matches: &ArgMatches) -> String {
     let words = std::iter::successors(matches.subcommand(), |(_, below)| below.subcommand());
@@ -140,6 +198,8 @@ fn run(app: App) -> Result<()> {
         // The playground makes namespaces, which needs a process without other threads.
         Command::Playground(arguments) => playground::run(arguments),
         Command::Completion(arguments) => crate::command::completion::run(&arguments),
+        Command::Manual(arguments) => crate::command::manual::run(&arguments),
+        Command::Context(command) => command.run(&app.global.choice()),
         command => {
             let context = app.global.context()?;
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -159,12 +219,22 @@ fn run(app: App) -> Result<()> {
 fn refuse(error: &clap::Error, args: &[OsString]) -> u8 {
     use clap::error::ErrorKind;
     match error.kind() {
+        // Scripts read the third word.
+        ErrorKind::DisplayVersion if name::get() == Name::Docker => {
+            crate::table::line(&format!("Docker version {}, build gantry-{VERSION}", name::DOCKER_VERSION));
+            0
+        }
         ErrorKind::DisplayHelp
         | ErrorKind::DisplayVersion
         | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             // The plain definition prints better than the one whose switches accept values.
             let plain = App::command().try_get_matches_from(args).err();
-            crate::table::out(&plain.as_ref().unwrap_or(error).render().to_string());
+            crate::table::out(&name::get().speak(&plain.as_ref().unwrap_or(error).render().to_string()));
+            if error.kind() != ErrorKind::DisplayVersion && command_words(args).is_empty() {
+                let listed =
+                    Global::before_command(args).map(|global| plugin::help(&global.choice().config_folder));
+                crate::table::out(&listed.unwrap_or_default());
+            }
             0
         }
         _ => {
@@ -187,7 +257,7 @@ fn usage_error(error: &clap::Error, words: &[&str]) -> String {
             && !paragraph.contains("as a value, use '--")
     };
     let told: Vec<&str> = rendered.trim_end().split("\n\n").filter(kept).collect();
-    let mut command = App::command();
+    let mut command = App::command().bin_name(name::get().word());
     command.build();
     let mut at = &mut command;
     for word in words {
@@ -199,31 +269,40 @@ fn usage_error(error: &clap::Error, words: &[&str]) -> String {
             None => return rendered,
         };
     }
-    let usage = at.render_usage().to_string();
+    let usage = name::get().speak(&at.render_usage().to_string());
     let name = at.get_bin_name().unwrap_or("gantry");
     let told = told.join("\n");
     let told = told.trim_start_matches("error: ").trim_end();
     format!("{name}: {told}\n\n{usage}\n\nRun '{name} --help' for more information\n")
 }
 
+/// The place of the first argument after the global flags and their values.
+fn command_place(args: &[OsString]) -> usize {
+    const WITH_VALUE: [&str; 11] = [
+        "-H",
+        "--host",
+        "-c",
+        "--context",
+        "-l",
+        "--log-level",
+        "--config",
+        "--node",
+        "--tlscacert",
+        "--tlscert",
+        "--tlskey",
+    ];
+    let mut place = 1;
+    while let Some(flag) = args.get(place).and_then(|arg| arg.to_str()).filter(|arg| arg.starts_with('-')) {
+        place += if WITH_VALUE.contains(&flag) { 2 } else { 1 };
+    }
+    place
+}
+
 /// The words of a command line that are neither global flags nor their values, up to the command's first
 /// flag.
 fn command_words(args: &[OsString]) -> Vec<&str> {
-    const WITH_VALUE: [&str; 8] =
-        ["-H", "--host", "-l", "--log-level", "--config", "--tlscacert", "--tlscert", "--tlskey"];
-    let mut words = Vec::new();
-    let mut rest = args.iter().skip(1).filter_map(|arg| arg.to_str());
-    while let Some(word) = rest.next() {
-        match word {
-            flag if WITH_VALUE.contains(&flag) && words.is_empty() => {
-                rest.next();
-            }
-            flag if flag.starts_with('-') && words.is_empty() => {}
-            flag if flag.starts_with('-') => break,
-            word => words.push(word),
-        }
-    }
-    words
+    let rest = args.iter().skip(command_place(args)).filter_map(|arg| arg.to_str());
+    rest.take_while(|word| !word.starts_with('-')).collect()
 }
 
 /// Accepts `--flag=false` for every switch, as Go's flag packages do.
@@ -249,16 +328,14 @@ fn tell(error: &Error, command: &str) {
     if matches!(error.innermost(), Error::Exit(_) | Error::Several(_)) {
         return;
     }
-    let prefix = if matches!(command, "run" | "create" | "container run" | "container create") {
-        "gantry: "
-    } else {
-        ""
-    };
+    let program = name::get().word();
+    let is_run = matches!(command, "run" | "create" | "container run" | "container create");
+    let prefix = if is_run { format!("{program}: ") } else { String::new() };
     let mut text = format!("{prefix}{}\n", error.sentence());
     if let Some(hint) = error.hint() {
         text.push_str(&format!("hint: {hint}\n"));
     } else if matches!(error.innermost(), Error::Invalid(_)) {
-        text.push_str(&format!("hint: `gantry {command} --help` shows what it takes\n"));
+        text.push_str(&format!("hint: `{program} {command} --help` shows what it takes\n"));
     }
     let _ = std::io::stderr().write_all(text.as_bytes());
 }

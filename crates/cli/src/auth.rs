@@ -5,9 +5,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use gantry_model::reference::Reference;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -37,6 +36,7 @@ impl ConfigFile {
     pub fn read(folder: &Path) -> Result<ConfigFile> {
         let path = folder.join("config.json");
         let content = match std::fs::read(&path) {
+            Ok(bytes) if bytes.trim_ascii().is_empty() => Map::new(),
             Ok(bytes) => serde_json::from_slice(&bytes)
                 .map_err(|e| Error::invalid(format!("{} is no JSON object: {e}", path.display())))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Map::new(),
@@ -50,10 +50,37 @@ impl ConfigFile {
         self.content.get(name).and_then(Value::as_str).filter(|text| !text.is_empty())
     }
 
-    /// The registries for which there may be credentials, under their keys in the file.
-    pub fn servers(&self) -> Vec<&str> {
+    /// Changes a text setting in the file, or removes it.
+    pub fn set(&mut self, name: &str, value: Option<&str>) -> Result<()> {
+        if self.setting(name) == value {
+            return Ok(());
+        }
+        match value {
+            Some(value) => self.content.insert(name.to_owned(), value.into()),
+            None => self.content.remove(name),
+        };
+        self.write()
+    }
+
+    /// A setting that is a list of texts.
+    pub fn list(&self, name: &str) -> Vec<&str> {
+        self.content
+            .get(name)
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .collect()
+    }
+
+    /// The registries for which there may be credentials, under their keys in the file or in the general helper.
+    pub fn servers(&self) -> BTreeSet<String> {
         let keys = |name: &str| self.content.get(name).and_then(Value::as_object).map(|object| object.keys());
-        keys("auths").into_iter().chain(keys("credHelpers")).flatten().map(String::as_str).collect()
+        // A helper need not be able to list what it has.
+        let listed = self.setting("credsStore").and_then(|helper| run_helper(helper, "list", "").ok());
+        let listed: Option<Map<String, Value>> = listed.and_then(|text| serde_json::from_slice(&text).ok());
+        let lists = [keys("auths"), keys("credHelpers"), listed.as_ref().map(Map::keys)];
+        lists.into_iter().flatten().flatten().cloned().collect()
     }
 
     /// The proxies for containers of a daemon, as variables in capital and in small letters.
@@ -76,7 +103,8 @@ impl ConfigFile {
     /// The program that keeps the credentials for a registry, if there is one.
     pub fn helper(&self, server: &str) -> Option<String> {
         let own = self.content.get("credHelpers").and_then(|h| h.get(server)).and_then(Value::as_str);
-        own.or_else(|| self.setting("credsStore")).map(str::to_owned)
+        // An empty name keeps one registry's credentials in the file.
+        own.or_else(|| self.setting("credsStore")).filter(|name| !name.is_empty()).map(str::to_owned)
     }
 
     /// The credentials kept for a registry.
@@ -105,8 +133,8 @@ impl ConfigFile {
     pub fn whole(&self) -> Result<Value> {
         let mut auths = Map::new();
         for server in self.servers() {
-            if let Some(credentials) = self.credentials(server)? {
-                auths.insert(server.to_owned(), entry(&credentials));
+            if let Some(credentials) = self.credentials(&server)? {
+                auths.insert(server, entry(&credentials));
             }
         }
         Ok(json!({"auths": auths}))
@@ -115,29 +143,32 @@ impl ConfigFile {
     /// Stores credentials: with the helper if one is configured, otherwise in the file, which only its owner
     /// can read.
     pub fn store(&mut self, server: &str, credentials: &Credentials) -> Result<Kept> {
-        if let Some(helper) = self.helper(server) {
+        let (entry, kept) = if let Some(helper) = self.helper(server) {
             let secret =
                 if credentials.token.is_empty() { &credentials.password } else { &credentials.token };
             let user = if credentials.token.is_empty() { credentials.user.as_str() } else { "<token>" };
             let input = json!({"ServerURL": server, "Username": user, "Secret": secret}).to_string();
             run_helper(&helper, "store", &input)?;
-            return Ok(Kept::Helper);
-        }
+            // As with Docker, the file names the registry. A password that it had before is gone.
+            (json!({}), Kept::Helper)
+        } else {
+            (entry(credentials), Kept::File(self.path.clone()))
+        };
         let auths = self.content.entry("auths").or_insert_with(|| Value::Object(Map::new()));
         if let Value::Object(auths) = auths {
-            auths.insert(server.to_owned(), entry(credentials));
+            auths.insert(server.to_owned(), entry);
         }
         self.write()?;
-        Ok(Kept::File(self.path.clone()))
+        Ok(kept)
     }
 
     /// Forgets credentials; true if there were some.
     pub fn forget(&mut self, server: &str) -> Result<bool> {
-        if let Some(helper) = self.helper(server) {
-            run_helper(&helper, "erase", server)?;
-            return Ok(true);
-        }
-        let Some(Value::Object(auths)) = self.content.get_mut("auths") else { return Ok(false) };
+        let erased = match self.helper(server).map(|helper| run_helper(&helper, "erase", server)) {
+            Some(Err(error)) if !is_unknown_to_helper(&error) => return Err(error),
+            outcome => matches!(outcome, Some(Ok(_))),
+        };
+        let Some(Value::Object(auths)) = self.content.get_mut("auths") else { return Ok(erased) };
         let keys: Vec<String> =
             auths.keys().filter(|key| bare_server(key) == bare_server(server)).cloned().collect();
         for key in &keys {
@@ -146,32 +177,27 @@ impl ConfigFile {
         if !keys.is_empty() {
             self.write()?;
         }
-        Ok(!keys.is_empty())
+        Ok(erased || !keys.is_empty())
     }
 
-    /// Replaces the file in one step, with mode 0600. So it is never half written or readable by others.
     fn write(&self) -> Result<()> {
-        let act = || format!("write {}", self.path.display());
-        let folder = self.path.parent().unwrap_or(Path::new("."));
-        std::fs::create_dir_all(folder).map_err(Error::io(act()))?;
-        let temporary = folder.join(format!(".config.json.{}", std::process::id()));
-        let text = serde_json::to_string_pretty(&self.content).unwrap_or_default();
-        let result = (|| {
-            let mut file = std::fs::OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(&temporary)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            std::fs::rename(&temporary, &self.path)
-        })();
-        if result.is_err() {
-            let _ = std::fs::remove_file(&temporary);
-        }
-        result.map_err(Error::io(act()))
+        replace(&self.path, serde_json::to_string_pretty(&self.content).unwrap_or_default().as_bytes())
     }
+}
+
+/// Replaces a file of the user's configuration in one step, with mode 0600. So it is never half written or readable by
+/// others. If it is a link, it stays one.
+pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
+    let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let folder = real.parent().unwrap_or(Path::new("."));
+    let write = || {
+        std::fs::create_dir_all(folder)?;
+        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+        file.write_all(content)?;
+        file.as_file().sync_all()?;
+        file.persist(&real).map(drop).map_err(|refused| refused.error)
+    };
+    write().map_err(Error::io(format!("write {}", path.display())))
 }
 
 /// Credentials as the file holds them.
@@ -240,10 +266,14 @@ fn decode_entry(entry: &Value) -> Option<Credentials> {
     (credentials != Credentials::default()).then_some(credentials)
 }
 
+fn is_unknown_to_helper(error: &Error) -> bool {
+    matches!(error, Error::Stream(text) if text.contains("credentials not found"))
+}
+
 fn ask_helper(helper: &str, server: &str) -> Result<Option<Credentials>> {
     let output = match run_helper(helper, "get", server) {
         Ok(output) => output,
-        Err(Error::Stream(text)) if text.contains("credentials not found") => return Ok(None),
+        Err(error) if is_unknown_to_helper(&error) => return Ok(None),
         Err(error) => return Err(error),
     };
     let answer: Value = serde_json::from_slice(&output)

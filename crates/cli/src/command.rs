@@ -6,12 +6,14 @@ pub mod cluster_data;
 pub mod completion;
 pub mod compose;
 pub mod container;
+pub mod context;
 pub mod deploy;
 pub mod doctor;
 pub mod each;
 pub mod image;
 pub mod inspect;
 pub mod job;
+pub mod manual;
 pub mod network;
 pub mod node;
 pub mod panel;
@@ -75,6 +77,9 @@ pub enum Command {
     /// Manage containers
     #[command(subcommand)]
     Container(container::Container),
+    /// Manage contexts: daemons by name
+    #[command(subcommand)]
+    Context(context::Contexts),
     /// Manage images
     #[command(subcommand)]
     Image(image::Image),
@@ -167,6 +172,9 @@ pub enum Command {
     Wait(container::wait::Arguments),
     /// Print a shell's completion script
     Completion(completion::Arguments),
+    /// Write the man pages into a folder
+    #[command(hide = true)]
+    Manual(manual::Arguments),
 }
 
 impl Command {
@@ -194,6 +202,10 @@ impl Command {
             Command::Panel(arguments) => panel::run(arguments, context).await,
             Command::Playground(arguments) => playground::run(arguments),
             Command::Completion(arguments) => completion::run(&arguments),
+            Command::Manual(arguments) => manual::run(&arguments),
+            Command::Context(_) => {
+                unreachable!("`app::run` runs it, because it must work when no daemon can be chosen")
+            }
             Command::Container(command) => command.run(context).await,
             Command::Image(command) => command.run(context).await,
             Command::Builder(command) => command.run(context).await,

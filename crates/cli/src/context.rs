@@ -13,12 +13,14 @@ pub struct Context {
     pub client: Arc<Client>,
     /// Folder of config.json.
     pub config_folder: PathBuf,
+    /// Name of the context of Docker's client by which the daemon was chosen.
+    pub name: String,
 }
 
 impl Context {
     /// The same user's input for a command on another node of the swarm.
     pub fn on_node(&self, node: &str) -> Context {
-        Context { client: Arc::new(self.client.on_node(node)), config_folder: self.config_folder.clone() }
+        Context { client: Arc::new(self.client.on_node(node)), ..self.clone() }
     }
 
     /// The user's config.json, read now.

@@ -1,5 +1,6 @@
 //! The errors of a command, the sentences that the user reads, and the exit status.
 
+use crate::name::{self, Name};
 use gantry_api::error::ErrorKind;
 use gantry_model::error::chain;
 use std::io;
@@ -18,7 +19,7 @@ pub enum Error {
         message: String,
     },
     /// Nobody listens at the address.
-    #[error("cannot connect to the Gantry daemon at {host}")]
+    #[error("{}", unreachable(host))]
     Connect {
         /// Address.
         host: String,
@@ -113,6 +114,14 @@ pub enum Error {
     Exit(u8),
 }
 
+/// Scripts that wait for Docker's daemon know its client's sentence.
+fn unreachable(host: &str) -> String {
+    match name::get() {
+        Name::Gantry => format!("cannot connect to the Gantry daemon at {host}"),
+        Name::Docker => format!("Cannot connect to the Docker daemon at {host}"),
+    }
+}
+
 /// Shorthand of the crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -202,6 +211,10 @@ impl Error {
 
     /// What to do next, if there is anything to say.
     pub fn hint(&self) -> Option<String> {
+        self.advice().map(|text| name::get().speak(&text))
+    }
+
+    fn advice(&self) -> Option<String> {
         match self.innermost() {
             Error::Connect { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
                 Some("run the command as root, or as a member of the group that owns the socket".to_owned())
@@ -210,7 +223,7 @@ impl Error {
                 Some("check --tlscacert, --tlscert and --tlskey, and that the daemon's certificate has this address".to_owned())
             }
             Error::Connect { .. } => Some(
-                "is the daemon running? Start it with `gantry daemon`, or name another address with -H or GANTRY_HOST".to_owned(),
+                "is the daemon running? Start it with `systemctl start gantry` or `gantry daemon`, or name another address with -H or GANTRY_HOST".to_owned(),
             ),
             Error::Daemon { kind: Some(kind), .. } => hint(*kind).map(str::to_owned),
             Error::NoUnlockKey => Some("`gantry swarm update --autolock` makes one".to_owned()),

@@ -1,4 +1,8 @@
-//! The address of a daemon: a unix socket, or TCP with or without TLS.
+//! The address of a daemon: a unix socket, TCP with or without TLS, or another machine by ssh.
+
+mod ssh;
+
+pub use ssh::Ssh;
 
 use crate::error::{Error, Result};
 use std::path::PathBuf;
@@ -20,6 +24,8 @@ pub enum Host {
         /// TLS material; `None` for plain TCP.
         tls: Option<Tls>,
     },
+    /// The client on another machine, which passes everything on to its daemon.
+    Ssh(Ssh),
 }
 
 /// The TLS material of a client.
@@ -51,7 +57,8 @@ pub struct TlsFlags {
 }
 
 impl TlsFlags {
-    fn material(&self) -> Option<Tls> {
+    /// The material that the flags name; `None`: no TLS.
+    pub fn material(&self) -> Option<Tls> {
         if !self.tls && !self.verify {
             return None;
         }
@@ -73,7 +80,7 @@ impl Host {
         Ok(host)
     }
 
-    /// Parses `unix:///path`, `tcp://host:port`, `http://…`, `https://…` or `host:port`.
+    /// Parses `unix:///path`, `tcp://host:port`, `http://…`, `https://…`, `ssh://user@host` or `host:port`.
     pub fn parse(text: &str, flags: &TlsFlags) -> Result<Host> {
         let bad = |why: &str| Error::invalid(format!("invalid host {text:?}: {why}"));
         if let Some(path) = text.strip_prefix("unix://") {
@@ -89,7 +96,13 @@ impl Host {
         let tls = match scheme {
             "https" => Some(flags.material().unwrap_or(Tls { verify: true, ..Tls::default() })),
             "tcp" | "http" => flags.material(),
-            _ => return Err(bad("the scheme must be unix, tcp, http or https")),
+            // The text may hold a password, so it is not repeated.
+            "ssh" => {
+                return Ssh::parse(rest)
+                    .map(Host::Ssh)
+                    .map_err(|why| Error::invalid(format!("invalid ssh host: {why}")));
+            }
+            _ => return Err(bad("the scheme must be unix, tcp, http, https or ssh")),
         };
         let rest = rest.trim_end_matches('/');
         let (name, port) = match rest.rsplit_once(':') {
@@ -112,6 +125,7 @@ impl std::fmt::Display for Host {
             Host::Unix(path) => write!(f, "unix://{}", path.display()),
             Host::Tcp { name, port, .. } if name.contains(':') => write!(f, "tcp://[{name}]:{port}"),
             Host::Tcp { name, port, .. } => write!(f, "tcp://{name}:{port}"),
+            Host::Ssh(ssh) => ssh.fmt(f),
         }
     }
 }

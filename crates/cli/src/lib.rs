@@ -8,6 +8,9 @@
 //! host, and [`playground`], a cluster on one machine. The playground is also a library, which tests and the
 //! demo use.
 //!
+//! [`endpoint`] chooses the daemon, also among Docker's contexts. [`name`] knows whether the program is called `docker`, and
+//! [`plugin`] runs Docker's command-line plug-ins.
+//!
 //! Deliberately absent: any knowledge of the daemon's inner workings. Everything goes over the Docker Engine
 //! API.
 
@@ -17,11 +20,14 @@ pub mod client;
 pub mod command;
 pub mod context;
 pub mod doctor;
+pub mod endpoint;
 pub mod error;
 pub mod host;
 pub mod json;
+pub mod name;
 pub mod pipe;
 pub mod playground;
+pub mod plugin;
 pub mod progress;
 pub mod session;
 pub mod syntax;

@@ -49,6 +49,11 @@ impl List {
         self.rows.push(fields.into_iter().map(|(k, v)| (k.to_owned(), Value::String(v))).collect());
     }
 
+    /// Adds a row whose fields are not all text.
+    pub fn push_object(&mut self, row: Map<String, Value>) {
+        self.rows.push(row);
+    }
+
     /// How many rows there are.
     pub fn len(&self) -> usize {
         self.rows.len()

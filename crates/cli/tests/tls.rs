@@ -110,3 +110,21 @@ fn both_sides_of_a_tls_connection_are_verified() {
     let missing = vec!["--tlsverify".to_owned(), flag("tlscacert", folder.path(), "none.pem")];
     assert_eq!(ps(port, &missing), ExitCode::from(1));
 }
+
+#[test]
+fn a_context_brings_its_certificates() {
+    let folder = tempfile::tempdir().expect("folder");
+    write_certificates(folder.path());
+    let (port, at) = (serve(folder.path()), folder.path().display());
+    let run = |line: &str| {
+        gantry_cli::main(format!("gantry --config {at}/config {line}").split(' ').map(Into::into))
+    };
+    let identity = format!("host=tcp://127.0.0.1:{port},cert={at}/cert.pem,key={at}/key.pem");
+    assert_eq!(run("context create far"), ExitCode::SUCCESS);
+    for (trust, code) in
+        [(format!(",ca={at}/ca.pem"), 0), (String::new(), 1), (",skip-tls-verify=true".to_owned(), 0)]
+    {
+        assert_eq!(run(&format!("context update far --docker {identity}{trust}")), ExitCode::SUCCESS);
+        assert_eq!(run("--context far ps"), ExitCode::from(code), "{trust}");
+    }
+}

@@ -1,13 +1,14 @@
-//! Opening the connection to a daemon: unix socket, TCP or TLS.
+//! Opening the connection to a daemon: unix socket, TCP, TLS or ssh.
 
 use crate::error::{Error, Result};
-use crate::host::{Host, Tls};
+use crate::host::{Host, Ssh, Tls};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -22,6 +23,7 @@ pub async fn connect(host: &Host) -> Result<Box<dyn Stream>> {
     let fail = |source| Error::Connect { host: host.to_string(), source };
     match host {
         Host::Unix(path) => Ok(Box::new(UnixStream::connect(path).await.map_err(fail)?)),
+        Host::Ssh(ssh) => through_ssh(ssh).map_err(fail),
         Host::Tcp { name, port, tls } => {
             let stream = TcpStream::connect((name.as_str(), *port)).await.map_err(fail)?;
             stream.set_nodelay(true).map_err(fail)?;
@@ -34,6 +36,24 @@ pub async fn connect(host: &Host) -> Result<Box<dyn Stream>> {
             Ok(Box::new(connector.connect(server, stream).await.map_err(fail)?))
         }
     }
+}
+
+/// Starts ssh, whose input and output become the connection. It ends with the connection, and tells its own troubles.
+fn through_ssh(ssh: &Ssh) -> io::Result<Box<dyn Stream>> {
+    // Sockets in place of pipes, because their writing half can be shut down.
+    let pair = || {
+        let (near, far) = std::os::unix::net::UnixStream::pair()?;
+        near.set_nonblocking(true)?;
+        io::Result::Ok((UnixStream::from_std(near)?, OwnedFd::from(far)))
+    };
+    let ((writer, input), (reader, output)) = (pair()?, pair()?);
+    let mut command = tokio::process::Command::new("/bin/sh");
+    // Ctrl-C is for the container, so it must not end ssh. In another process group ssh could not ask for a password.
+    command
+        .args(["-c", "trap '' INT; exec ssh \"$@\"", "ssh"])
+        .args(ssh.arguments(crate::name::get().word()));
+    command.stdin(input).stdout(output).spawn()?;
+    Ok(Box::new(tokio::io::join(reader, writer)))
 }
 
 fn config(tls: &Tls) -> Result<ClientConfig> {

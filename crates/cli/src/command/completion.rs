@@ -15,7 +15,7 @@ pub struct Arguments {
 /// Prints the script.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let mut script = Vec::new();
-    clap_complete::generate(arguments.shell, &mut App::command(), "gantry", &mut script);
+    clap_complete::generate(arguments.shell, &mut App::command(), crate::name::get().word(), &mut script);
     crate::table::out(&String::from_utf8_lossy(&script));
     Ok(())
 }

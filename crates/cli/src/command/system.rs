@@ -1,6 +1,7 @@
 //! `gantry system …`, and commands about the whole daemon or a registry.
 
 pub mod df;
+pub mod dial_stdio;
 pub mod events;
 pub mod info;
 pub mod login;
@@ -17,6 +18,9 @@ use clap::Subcommand;
 pub enum System {
     /// Show disk usage
     Df(df::Arguments),
+    /// Join standard input and output to the daemon's API
+    #[command(hide = true)]
+    DialStdio,
     /// Get real time events from the server
     Events(events::Arguments),
     /// Display system-wide information
@@ -30,6 +34,7 @@ impl System {
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
             System::Df(arguments) => df::run(arguments, context).await,
+            System::DialStdio => dial_stdio::run(context).await,
             System::Events(arguments) => events::run(arguments, context).await,
             System::Info(arguments) => info::run(arguments, context).await,
             System::Prune(arguments) => prune::run(arguments, prune::What::System, context).await,

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// Docker Hub, which needs no mention.
 pub fn logins(config: &ConfigFile, mentioned: &[&str]) -> BTreeMap<String, AuthConfig> {
     let mut logins = BTreeMap::new();
-    for server in config.servers() {
+    for server in &config.servers() {
         let name = registry_at(server);
         let is_wanted = name == "docker.io" || mentioned.iter().any(|text| text.contains(name));
         if config.helper(server).is_some() && !is_wanted {

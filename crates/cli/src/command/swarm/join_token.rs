@@ -55,5 +55,9 @@ pub async fn command(context: &Context, field: &str) -> Result<String> {
     let node_id = info.text("Swarm.NodeID");
     let node: Value = context.client.get(format!("/nodes/{}", crate::client::segment(node_id))).await?;
     let address = node.text("ManagerStatus.Addr");
-    Ok(format!("gantry swarm join --token {} {address}", swarm.text(&format!("JoinTokens.{field}"))))
+    Ok(format!(
+        "{} swarm join --token {} {address}",
+        crate::name::get().word(),
+        swarm.text(&format!("JoinTokens.{field}"))
+    ))
 }

@@ -23,7 +23,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if let Some(format) = arguments.format.as_deref() {
         let mut whole = info;
         if let Value::Object(fields) = &mut whole {
-            let client = serde_json::json!({"Version": env!("CARGO_PKG_VERSION"), "Context": "default"});
+            // Each plug-in is a program to start, and scripts ask for single fields all the time.
+            let is_wanted = format == "json" || format.contains("ClientInfo") || format.contains("json .}");
+            let plugins = if is_wanted { crate::plugin::all(&context.config_folder) } else { Vec::new() };
+            let client = serde_json::json!({"Version": env!("CARGO_PKG_VERSION"), "Context": context.name, "Plugins": plugins});
             fields.insert("ClientInfo".to_owned(), client);
         }
         table::out(&inspect::render(&[whole], Some(format))?);

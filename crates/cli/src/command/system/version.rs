@@ -27,7 +27,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         "DefaultAPIVersion": API_VERSION,
         "Os": std::env::consts::OS,
         "Arch": arch(),
-        "Context": "default",
+        "Context": context.name,
     });
     let both = json!({"Client": client, "Server": server.as_ref().ok()});
     match arguments.format.as_deref() {

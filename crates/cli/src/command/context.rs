@@ -1,0 +1,161 @@
+//! `gantry context …`: daemons by name. No daemon is asked.
+
+mod change;
+mod list;
+
+use crate::auth::{self, ConfigFile};
+use crate::endpoint::{self, Choice, DEFAULT, archive};
+use crate::error::{Error, Result};
+use crate::table;
+use clap::Subcommand;
+use std::io::{IsTerminal, Write};
+use std::path::{Path, PathBuf};
+
+/// Management of contexts.
+#[derive(Debug, Subcommand)]
+pub enum Contexts {
+    /// Create a context
+    Create(change::Create),
+    /// Export a context to a tar archive, with its keys
+    Export {
+        /// Context
+        context: String,
+        /// Where to write it; - for STDOUT [default: CONTEXT.dockercontext]
+        file: Option<PathBuf>,
+    },
+    /// Import a context from a tar archive
+    Import {
+        /// Name that it gets
+        context: String,
+        /// Archive; - for STDIN
+        file: PathBuf,
+    },
+    /// Display detailed information on one or more contexts
+    Inspect(list::Inspect),
+    /// List contexts
+    #[command(alias = "list")]
+    Ls(list::Arguments),
+    /// Remove one or more contexts
+    #[command(alias = "remove")]
+    Rm {
+        /// Remove a context that is in use, and pass over one that is missing
+        #[arg(short, long)]
+        force: bool,
+        /// Contexts
+        #[arg(required = true, value_name = "CONTEXT")]
+        contexts: Vec<String>,
+    },
+    /// Print the name of the current context
+    Show,
+    /// Update a context
+    Update(change::Update),
+    /// Set the current context
+    Use {
+        /// Context
+        context: String,
+    },
+}
+
+impl Contexts {
+    /// Runs the command.
+    pub fn run(self, choice: &Choice) -> Result<()> {
+        match self {
+            Contexts::Create(arguments) => change::create(&arguments, choice),
+            Contexts::Export { context, file } => export(&context, file, choice),
+            Contexts::Import { context, file } => import(&context, &file, choice),
+            Contexts::Inspect(arguments) => list::inspect(arguments, choice),
+            Contexts::Ls(arguments) => list::run(&arguments, choice),
+            Contexts::Rm { force, contexts } => {
+                let removed = contexts.iter().map(|name| remove(name, force, choice));
+                match removed
+                    .filter_map(Result::err)
+                    .inspect(|error| eprintln!("{}", error.sentence()))
+                    .count()
+                {
+                    0 => Ok(()),
+                    failed => Err(Error::Several(failed)),
+                }
+            }
+            Contexts::Show => {
+                table::line(&choice.current());
+                Ok(())
+            }
+            Contexts::Update(arguments) => change::update(&arguments, choice),
+            Contexts::Use { context } => switch(&context, choice),
+        }
+    }
+}
+
+/// Prints the name for scripts, and a sentence for people.
+fn done(act: &str, name: &str) {
+    table::line(name);
+    eprintln!("Successfully {act} context {name:?}");
+}
+
+fn export(name: &str, file: Option<PathBuf>, choice: &Choice) -> Result<()> {
+    let packed = archive::pack(&choice.entry(name)?).map_err(Error::io(format!("pack context {name:?}")))?;
+    let file = file.unwrap_or_else(|| format!("{name}.dockercontext").into());
+    if file == Path::new("-") {
+        let mut out = std::io::stdout();
+        if out.is_terminal() {
+            return Err(Error::invalid("an archive is not written to a terminal: name a file"));
+        }
+        return out
+            .write_all(&packed)
+            .and_then(|()| out.flush())
+            .map_err(Error::printing("write the archive"));
+    }
+    if file.exists() {
+        return Err(Error::invalid(format!("export context {name:?}: {} exists already", file.display())));
+    }
+    auth::replace(&Path::new(".").join(&file), &packed)?;
+    eprintln!("Written file {file:?}");
+    Ok(())
+}
+
+fn import(name: &str, file: &Path, choice: &Choice) -> Result<()> {
+    let read = match file.to_str() {
+        Some("-") => archive::unpack(std::io::stdin()),
+        _ => std::fs::File::open(file).and_then(archive::unpack),
+    };
+    let mut entry = read.map_err(Error::io(format!("import a context from {}", file.display())))?;
+    name.clone_into(&mut entry.name);
+    choice.store().add(&entry)?;
+    done("imported", name);
+    Ok(())
+}
+
+fn remove(name: &str, force: bool, choice: &Choice) -> Result<()> {
+    let mut config = ConfigFile::read(&choice.config_folder)?;
+    let is_configured = config.setting(endpoint::SETTING) == Some(name);
+    let refusal = match () {
+        () if name == DEFAULT => Some("cannot be removed"),
+        () if force => None,
+        () if !choice.store().has(name) => Some("does not exist"),
+        () if is_configured || choice.current() == name => Some("is in use, set -f flag to force remove"),
+        () => None,
+    };
+    if let Some(refusal) = refusal {
+        return Err(Error::invalid(format!("context {name:?} {refusal}")));
+    }
+    if is_configured {
+        config.set(endpoint::SETTING, None)?;
+    }
+    choice.store().remove(name)?;
+    table::line(name);
+    Ok(())
+}
+
+fn switch(name: &str, choice: &Choice) -> Result<()> {
+    choice.entry(name)?;
+    ConfigFile::read(&choice.config_folder)?
+        .set(endpoint::SETTING, Some(name).filter(|name| *name != DEFAULT))?;
+    table::line(name);
+    eprintln!("Current context is now {name:?}");
+    if choice.current() != name {
+        eprintln!(
+            "Warning: DOCKER_HOST, GANTRY_HOST or DOCKER_CONTEXT is set, and goes first. Unset it, or give --context."
+        );
+    }
+    Ok(())
+}

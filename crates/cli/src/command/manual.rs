@@ -1,0 +1,27 @@
+//! `gantry manual`: a man page for each command, from the definitions that `--help` prints. The packages hold them.
+
+use crate::app::App;
+use crate::error::{Error, Result};
+use clap::{Args, CommandFactory};
+use std::path::{Path, PathBuf};
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Folder, which must exist
+    folder: PathBuf,
+}
+
+/// Writes `gantry.1`, `gantry-run.1`, `gantry-container-ls.1` and so on.
+pub fn run(arguments: &Arguments) -> Result<()> {
+    let mut command = App::command();
+    command.build();
+    write(&command, &arguments.folder)
+        .map_err(Error::io(format!("write man pages into {}", arguments.folder.display())))
+}
+
+fn write(command: &clap::Command, folder: &Path) -> std::io::Result<()> {
+    let page = clap_mangen::Man::new(command.clone());
+    page.source(concat!("Gantry ", env!("CARGO_PKG_VERSION"))).manual("Gantry Manual").generate_to(folder)?;
+    command.get_subcommands().filter(|below| !below.is_hide_set()).try_for_each(|below| write(below, folder))
+}

@@ -1,0 +1,228 @@
+//! The contexts on the disk, in the files of Docker's client: `contexts/meta/HASH/meta.json`, and
+//! `contexts/tls/HASH/docker/{ca,cert,key}.pem`. HASH is the SHA-256 of the name.
+
+use super::DEFAULT;
+use crate::auth;
+use crate::error::{Error, Result};
+use crate::json::At;
+use gantry_model::digest::Digest;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+/// Name of the endpoint that is a daemon. Other tools keep others beside it.
+pub const ENDPOINT: &str = "docker";
+/// The file that describes a context.
+pub const META: &str = "meta.json";
+
+/// A context. What only other tools understand is kept as it is.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Entry {
+    /// Its name.
+    pub name: String,
+    metadata: Option<Map<String, Value>>,
+    endpoints: Map<String, Value>,
+    /// Certificates and keys: by endpoint, then by file name.
+    #[serde(skip)]
+    pub files: BTreeMap<String, BTreeMap<String, Vec<u8>>>,
+}
+
+/// The files from which a context takes its TLS material.
+#[derive(Debug, Default)]
+pub struct Material {
+    /// The trust root.
+    pub ca: Option<PathBuf>,
+    /// The client's certificate and key.
+    pub identity: Option<(PathBuf, PathBuf)>,
+}
+
+impl Entry {
+    /// A context without a daemon.
+    pub fn new(name: &str) -> Entry {
+        Entry { name: name.to_owned(), metadata: Some(Map::new()), ..Entry::default() }
+    }
+
+    /// What the user has noted about it.
+    pub fn description(&self) -> &str {
+        self.metadata.as_ref().and_then(|all| all.get("Description")?.as_str()).unwrap_or_default()
+    }
+
+    /// Changes that note.
+    pub fn describe(&mut self, text: &str) {
+        self.metadata.get_or_insert_default().insert("Description".to_owned(), text.into());
+    }
+
+    /// The daemon's address.
+    pub fn address(&self) -> &str {
+        self.endpoints.get(ENDPOINT).map_or("", |endpoint| endpoint.text("Host"))
+    }
+
+    /// Whether any certificate of the daemon is accepted.
+    pub fn skips_verification(&self) -> bool {
+        self.endpoints.get(ENDPOINT).is_some_and(|endpoint| endpoint["SkipTLSVerify"] == true)
+    }
+
+    /// Whether it has certificates for the daemon.
+    pub fn has_material(&self) -> bool {
+        self.files.get(ENDPOINT).is_some_and(|files| !files.is_empty())
+    }
+
+    /// Gives it another daemon, and copies of the files.
+    pub fn point_at(&mut self, address: &str, skips_verification: bool, material: &Material) -> Result<()> {
+        let (cert, key) = material.identity.clone().unzip();
+        let mut files = BTreeMap::new();
+        for (name, path) in [("ca.pem", material.ca.clone()), ("cert.pem", cert), ("key.pem", key)] {
+            let Some(path) = path else { continue };
+            files.insert(
+                name.to_owned(),
+                fs::read(&path).map_err(Error::io(format!("read {}", path.display())))?,
+            );
+        }
+        self.endpoints
+            .insert(ENDPOINT.to_owned(), json!({"Host": address, "SkipTLSVerify": skips_verification}));
+        self.files.insert(ENDPOINT.to_owned(), files);
+        self.files.retain(|_, files| !files.is_empty());
+        Ok(())
+    }
+
+    /// Gives it the daemon of another context.
+    pub fn point_as(&mut self, mut other: Entry) {
+        self.endpoints.insert(ENDPOINT.to_owned(), other.endpoints.remove(ENDPOINT).unwrap_or_default());
+        self.files.remove(ENDPOINT);
+        self.files.extend(other.files.remove_entry(ENDPOINT));
+    }
+}
+
+/// The folder of all contexts.
+#[derive(Debug)]
+pub struct Store(PathBuf);
+
+impl Store {
+    /// The contexts beside this folder's config.json.
+    pub fn new(config_folder: &Path) -> Store {
+        Store(config_folder.join("contexts"))
+    }
+
+    /// The folder of a context's description.
+    pub fn meta_folder(&self, name: &str) -> PathBuf {
+        self.0.join("meta").join(Digest::of(name.as_bytes()).hex())
+    }
+
+    /// The folder of a context's certificates and keys.
+    pub fn tls_folder(&self, name: &str) -> PathBuf {
+        self.0.join("tls").join(Digest::of(name.as_bytes()).hex())
+    }
+
+    /// Whether there is such a context.
+    pub fn has(&self, name: &str) -> bool {
+        self.meta_folder(name).join(META).exists()
+    }
+
+    /// All contexts, without their files. One that can't be read is an error of its own.
+    pub fn list(&self) -> Result<Vec<Result<Entry>>> {
+        let files = children(&self.0.join("meta"))?.into_iter().map(|(_, folder)| folder.join(META));
+        Ok(files.filter(|file| file.exists()).map(|file| read_meta(&file)).collect())
+    }
+
+    /// A context with its files.
+    pub fn read(&self, name: &str) -> Result<Entry> {
+        if !self.has(name) {
+            return Err(Error::invalid(format!(
+                "context {name:?}: context not found in {}",
+                self.0.display()
+            )));
+        }
+        let mut entry = read_meta(&self.meta_folder(name).join(META))?;
+        for (endpoint, folder) in children(&self.tls_folder(name))? {
+            for (file, path) in children(&folder)? {
+                let content = fs::read(&path).map_err(Error::io(format!("read {}", path.display())))?;
+                entry.files.entry(endpoint.clone()).or_default().insert(file, content);
+            }
+        }
+        Ok(entry)
+    }
+
+    /// Adds a context whose name is free.
+    pub fn add(&self, entry: &Entry) -> Result<()> {
+        check_name(&entry.name)?;
+        if self.has(&entry.name) {
+            return Err(Error::invalid(format!("context {:?} already exists", entry.name)));
+        }
+        self.write(entry)
+    }
+
+    /// Writes a context. Its description comes after its files, so a new one appears whole or not at all. Old files go last,
+    /// so an interrupted change never leaves a context without TLS that should have it.
+    pub fn write(&self, entry: &Entry) -> Result<()> {
+        let tls = self.tls_folder(&entry.name);
+        for (endpoint, files) in &entry.files {
+            let folder = tls.join(endpoint);
+            let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+            made.map_err(Error::io(format!("make {}", folder.display())))?;
+            files.iter().try_for_each(|(name, content)| auth::replace(&folder.join(name), content))?;
+        }
+        auth::replace(
+            &self.meta_folder(&entry.name).join(META),
+            &serde_json::to_vec(entry).unwrap_or_default(),
+        )?;
+        for (endpoint, folder) in children(&tls)? {
+            let Some(kept) = entry.files.get(&endpoint) else {
+                remove_folder(&folder)?;
+                continue;
+            };
+            for (_, path) in children(&folder)?.into_iter().filter(|(name, _)| !kept.contains_key(name)) {
+                fs::remove_file(&path).map_err(Error::io(format!("remove {}", path.display())))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a context, if it exists.
+    pub fn remove(&self, name: &str) -> Result<()> {
+        remove_folder(&self.meta_folder(name))?;
+        remove_folder(&self.tls_folder(name))
+    }
+}
+
+/// Docker's client could not use a context with another name.
+fn check_name(name: &str) -> Result<()> {
+    if name == DEFAULT {
+        return Err(Error::invalid(format!("{name:?} is a reserved context name")));
+    }
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.+-".contains(c);
+    if name.len() >= 2
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(is_allowed)
+    {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "context name {name:?} is invalid: it has two or more of letters, digits and _.+- and begins with a letter or digit"
+    )))
+}
+
+fn read_meta(path: &Path) -> Result<Entry> {
+    let text = fs::read(path).map_err(Error::io(format!("read {}", path.display())))?;
+    serde_json::from_slice(&text)
+        .map_err(|e| Error::invalid(format!("{} describes no context: {e}", path.display())))
+}
+
+/// Names and paths of what is in a folder. A missing folder is an empty one.
+fn children(folder: &Path) -> Result<Vec<(String, PathBuf)>> {
+    let named = |child: fs::DirEntry| (child.file_name().to_string_lossy().into_owned(), child.path());
+    match fs::read_dir(folder).and_then(|all| all.map(|child| child.map(named)).collect()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.map_err(Error::io(format!("list {}", folder.display()))),
+    }
+}
+
+fn remove_folder(folder: &Path) -> Result<()> {
+    match fs::remove_dir_all(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(Error::io(format!("remove {}", folder.display()))),
+    }
+}

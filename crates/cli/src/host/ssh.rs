@@ -1,0 +1,96 @@
+//! An address `ssh://user@host:port/socket`, and the arguments with which ssh leads to the daemon there.
+
+use std::fmt;
+
+/// A daemon on a machine that ssh reaches.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ssh {
+    user: Option<String>,
+    name: String,
+    port: Option<u16>,
+    /// The socket there; `None`: the one that the client there chooses.
+    socket: Option<String>,
+}
+
+impl Ssh {
+    /// Parses what follows `ssh://`. Contexts are imported from others, and both ssh and the far shell read these words. So
+    /// only harmless characters pass.
+    pub fn parse(text: &str) -> Result<Ssh, &'static str> {
+        let (authority, socket) = text.split_at(text.find('/').unwrap_or(text.len()));
+        let (user, place) =
+            authority.rsplit_once('@').map_or((None, authority), |(user, place)| (Some(user), place));
+        if user.is_some_and(|user| user.contains(':')) {
+            return Err("it has a password, which ssh does not take");
+        }
+        let (name, port) = match place.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
+            Some((name, port)) => {
+                (name, Some(port.parse().map_err(|_| "the port is no number from 0 to 65535")?))
+            }
+            None => (place, None),
+        };
+        let name = name.trim_start_matches('[').trim_end_matches(']');
+        let socket = Some(socket).filter(|path| path.len() > 1);
+        let is_harmless = |word: &str| {
+            !word.is_empty()
+                && !word.starts_with('-')
+                && word.chars().all(|c| c.is_alphanumeric() || "-_.:/@%+".contains(c))
+        };
+        if ![user, Some(name), socket].into_iter().flatten().all(is_harmless) {
+            return Err("user, host and socket consist of letters, digits and -_.:/@%+");
+        }
+        Ok(Ssh {
+            user: user.map(str::to_owned),
+            name: name.to_owned(),
+            port,
+            socket: socket.map(str::to_owned),
+        })
+    }
+
+    /// The arguments of ssh. `program` is the client on the other machine.
+    pub fn arguments(&self, program: &str) -> Vec<String> {
+        let mut words = ["-o", "ConnectTimeout=30", "-T"].map(str::to_owned).to_vec();
+        words.extend(self.user.iter().flat_map(|user| ["-l".to_owned(), user.clone()]));
+        words.extend(self.port.iter().flat_map(|port| ["-p".to_owned(), port.to_string()]));
+        words.extend(["--", &self.name, program].map(str::to_owned));
+        words.extend(self.socket.iter().map(|path| format!("--host=unix://{path}")));
+        words.extend(["system", "dial-stdio"].map(str::to_owned));
+        words
+    }
+}
+
+impl fmt::Display for Ssh {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let user = self.user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
+        let name = if self.name.contains(':') { format!("[{}]", self.name) } else { self.name.clone() };
+        let port = self.port.map(|port| format!(":{port}")).unwrap_or_default();
+        write!(f, "ssh://{user}{name}{port}{}", self.socket.as_deref().unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_becomes_the_arguments_of_ssh() {
+        for (text, words) in [
+            ("shop", "-- shop docker system dial-stdio"),
+            ("[::1]", "-- ::1 docker system dial-stdio"),
+            (
+                "anna@[::1]:22/run/x.sock",
+                "-l anna -p 22 -- ::1 docker --host=unix:///run/x.sock system dial-stdio",
+            ),
+        ] {
+            let ssh = Ssh::parse(text).unwrap();
+            assert_eq!(ssh.arguments("docker")[3..].join(" "), words);
+            assert_eq!(ssh.to_string(), format!("ssh://{text}"));
+        }
+    }
+
+    #[test]
+    fn nothing_passes_that_ssh_or_a_shell_would_carry_out() {
+        for text in ["", "-oProxyCommand=x", "-F@h", "h/x;reboot", "h/$(x)", "`x`", "u:secret@h", "h:x"] {
+            assert!(Ssh::parse(text).is_err(), "{text}");
+        }
+    }
+}
