@@ -7,7 +7,7 @@ use std::process::Command;
 
 /// The target triple. With an explicit target, cargo does not apply the `RUSTFLAGS` for static linking to
 /// build scripts and procedural macros.
-const TARGET: &str = "x86_64-unknown-linux-gnu";
+pub const TARGET: &str = "x86_64-unknown-linux-gnu";
 
 /// The cargo profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +22,25 @@ impl Profile {
     /// Returns `Release` if the arguments contain `--release`.
     pub fn from_args(args: &[String]) -> Self {
         if args.iter().any(|a| a == "--release") { Self::Release } else { Self::Dev }
+    }
+
+    /// Gives the compilers their flags. A release gets exactly these, and no path of this machine goes into it. So it is the same
+    /// wherever it is built.
+    pub fn set_flags(self, command: &mut Command, flags: &[&str]) {
+        if self == Self::Dev {
+            command.envs((!flags.is_empty()).then(|| ("RUSTFLAGS", flags.join(" "))));
+            return;
+        }
+        // The last one that fits counts.
+        let places = [(root(), "/gantry"), (target(), "/gantry/target"), (cargo_home(), "/cargo")];
+        let maps = places.map(|(here, there)| format!("{}={there}", here.display()));
+        let of_rust = maps.iter().map(|map| format!("--remap-path-prefix={map}"));
+        let of_rust: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).chain(of_rust).collect();
+        command.env("CARGO_ENCODED_RUSTFLAGS", of_rust.join("\x1f"));
+        // ring and zstd have parts in C.
+        command
+            .env("CFLAGS", maps.map(|map| format!("'-ffile-prefix-map={map}'")).join(" "))
+            .env("CC_SHELL_ESCAPED_FLAGS", "1");
     }
 
     fn folder(self) -> &'static str {
@@ -61,12 +80,14 @@ impl Built {
 pub fn all(profile: Profile) -> Result<Built, String> {
     let target = target();
     let folder = target.join(profile.folder());
-    let static_folder = target.join("static").join(TARGET).join(profile.static_folder());
+    let static_folder = target.join(static_path(profile));
     let built = Built { folder: target.join("dist").join(profile.folder()) };
-    let release: &[&str] = if profile == Profile::Release { &["--release"] } else { &[] };
+    let release: &[&str] = if profile == Profile::Release { &["--release", "--locked"] } else { &[] };
     crate::panel::bundle()?;
-    static_executables(&target, profile)?;
-    run(cargo().args(["build", "--workspace", "--bins"]).args(features_of_tests(profile)).args(release))?;
+    static_executables(profile)?;
+    let mut command = cargo();
+    profile.set_flags(&mut command, &[]);
+    run(command.args(["build", "--workspace", "--bins"]).args(features_of_tests(profile)).args(release))?;
     // All executables are copied to one directory, because the daemon looks for gantry-runtime beside itself.
     // In cargo's own directory there would be a dynamically linked gantry-runtime beside gantry.
     std::fs::create_dir_all(&built.folder).map_err(|e| format!("make {}: {e}", built.folder.display()))?;
@@ -88,7 +109,8 @@ fn features_of_tests(profile: Profile) -> &'static [&'static str] {
     }
 }
 
-fn static_executables(target: &std::path::Path, profile: Profile) -> Outcome {
+/// Builds gantry-runtime and the programs of the tests' images.
+pub fn static_executables(profile: Profile) -> Outcome {
     let mut command = cargo();
     // Packed relative relocations and merged identical functions: each start then reads and relocates less.
     let flags = match profile {
@@ -97,20 +119,25 @@ fn static_executables(target: &std::path::Path, profile: Profile) -> Outcome {
             "-C target-feature=+crt-static -C link-arg=-Wl,--icf=all -C link-arg=-Wl,-z,pack-relative-relocs"
         }
     };
+    profile.set_flags(&mut command, &flags.split(' ').collect::<Vec<_>>());
     let chosen: &[&str] = if profile == Profile::Release { &["--profile", "static"] } else { &[] };
     command
         .args(["build", "--package", "gantry-runtime", "--package", "sample", "--package", "probe", "--bins"])
         .args(["--target", TARGET])
         .arg("--target-dir")
-        .arg(target.join("static"))
-        .args(chosen)
-        .env("RUSTFLAGS", flags);
+        .arg(target().join("static"))
+        .args(chosen);
     run(&mut command)
 }
 
 /// The directory of the static executables for tests.
 pub fn static_folder() -> PathBuf {
-    target().join("static").join(TARGET).join(Profile::Dev.static_folder())
+    target().join(static_path(Profile::Dev))
+}
+
+/// The directory of the static executables, within the target directory.
+pub fn static_path(profile: Profile) -> PathBuf {
+    ["static", TARGET, profile.static_folder()].iter().collect()
 }
 
 /// Makes a cargo command build static executables for tests, in the same directory as those of [`all`].
@@ -128,6 +155,12 @@ const STATIC: &str = "-C target-feature=+crt-static";
 /// Cargo's target directory.
 pub fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
+}
+
+/// The directory in which cargo keeps the sources of dependencies.
+pub fn cargo_home() -> PathBuf {
+    let usual = || std::env::home_dir().unwrap_or_default().join(".cargo");
+    std::env::var_os("CARGO_HOME").map_or_else(usual, PathBuf::from)
 }
 
 /// Copies an executable and renames the copy into place, because a running executable cannot be overwritten.

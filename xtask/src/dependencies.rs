@@ -1,7 +1,7 @@
 //! Checks the workspace's dependencies: each is used, has a stated reason, and has a licence that allows us
 //! to ship it.
 
-use crate::{cargo, root};
+use crate::{build, cargo, printed, root};
 use std::fs;
 use std::path::Path;
 
@@ -12,14 +12,16 @@ const LICENCES: &[&str] =
 /// Dependencies that are used only in generated code.
 const GENERATED: &[(&str, &str)] = &[("gantry-cluster", "prost"), ("gantry-cluster", "tonic-prost")];
 
+/// What cargo knows about the workspace and all its dependencies.
+pub fn metadata() -> Result<serde_json::Value, String> {
+    let text =
+        printed(cargo().args(["metadata", "--format-version", "1", "--filter-platform", build::TARGET]))?;
+    serde_json::from_str(&text).map_err(|e| format!("read cargo metadata: {e}"))
+}
+
 /// Adds a sentence for each broken rule.
 pub fn check(broken: &mut Vec<String>) -> Result<(), String> {
-    let output = cargo()
-        .args(["metadata", "--format-version", "1", "--filter-platform", "x86_64-unknown-linux-gnu"])
-        .output()
-        .map_err(|e| format!("run cargo metadata: {e}"))?;
-    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout)
-        .map_err(|e| format!("read cargo metadata: {e}: {}", String::from_utf8_lossy(&output.stderr)))?;
+    let metadata = metadata()?;
     let list = |value: &serde_json::Value| value.as_array().cloned().unwrap_or_default();
     let ours = list(&metadata["workspace_members"]);
     let compiled: Vec<_> =

@@ -1,4 +1,4 @@
-//! `cargo xtask`: the commands of this workspace: check, build, test, demo, bench, fuzz, vm.
+//! `cargo xtask`: the commands of this workspace: check, build, package, test, demo, bench, fuzz, vm.
 
 mod before;
 mod build;
@@ -6,8 +6,10 @@ mod circles;
 mod dependencies;
 mod fuzz;
 mod limit;
+mod package;
 mod packages;
 mod panel;
+mod reproduce;
 mod rules;
 mod vm;
 
@@ -18,6 +20,9 @@ const USAGE: &str = "cargo xtask COMMAND
 
   check            format, clippy with warnings denied, rules of the crates (never writes)
   build            gantry, gantry-runtime (static) and the sample server; --release
+  package          gantry.deb, gantry-docker.deb and gantry.tar.gz in target/dist/release/package; --debug: of the tests' build
+  reproduce        builds the packages here and in another folder, and compares them; --runtime: only gantry-runtime
+  build-runtime    only the static executables of a release
   test             every test as root: unit, crate, acceptance; --unit: those that need no root;
                    --acceptance [NAME…]: only the whole-system suites (or those whose name contains NAME);
                    upgrade: from the build before this one, which is built first and kept;
@@ -46,6 +51,9 @@ fn main() -> ExitCode {
     let outcome = match command {
         "check" => rules::check_all(),
         "build" => build::all(build::Profile::from_args(rest)).map(|_| ()),
+        "build-runtime" => build::static_executables(build::Profile::Release),
+        "package" => package::run_all(rest),
+        "reproduce" => reproduce::run_all(rest),
         "test" => test(rest),
         "demo" => demo(rest),
         "bench" => bench(rest),
@@ -97,6 +105,21 @@ fn run(command: &mut Command) -> Outcome {
         Ok(status) => Err(format!("{line}: {status}")),
         Err(error) => Err(format!("start {line}: {error}")),
     }
+}
+
+/// What a command prints, which must succeed.
+fn printed(command: &mut Command) -> Result<String, String> {
+    let program = command.get_program().display().to_string();
+    let output = command.output().map_err(|e| format!("start {program}: {e}"))?;
+    if !output.status.success() {
+        return Err(format!(
+            "{}: {}: {}",
+            line_of(command),
+            output.status,
+            String::from_utf8_lossy(&output.stderr).trim()
+        ));
+    }
+    String::from_utf8(output.stdout).map_err(|e| format!("read the output of {program}: {e}"))
 }
 
 /// The command line as a user would type it. Variables that the command removes are not shown.
@@ -159,6 +182,9 @@ fn acceptance(built: &build::Built, names: &[String]) -> Outcome {
     if names.iter().any(|name| name == "upgrade") {
         command.env("GANTRY_BEFORE", before::gantry()?);
     }
+    if std::env::var_os("GANTRY_DEB").is_none() {
+        package::make(built, build::Profile::Dev)?;
+    }
     let names = names.as_slice();
     command.arg("--").args(names);
     run(&mut command).and(conformance_of_others(built, names))
@@ -210,6 +236,7 @@ fn bench(args: &[String]) -> Outcome {
 fn bench_planner() -> Outcome {
     println!("\n## planner");
     let mut command = cargo();
+    build::Profile::Release.set_flags(&mut command, &[]);
     command.args(["run", "--release", "--quiet", "--package", "gantry-planner", "--example", "placements"]);
     run(command.args(["--", "10000", "1000000"]))
 }

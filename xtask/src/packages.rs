@@ -38,6 +38,12 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "libfaketime", shown_by: &["/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"] },
 ];
 
+/// For `cargo xtask package`.
+pub const FOR_PACKAGES: &[Package] = &[
+    Package { name: "binutils", shown_by: &["/usr/bin/strip"] },
+    Package { name: "dpkg-dev", shown_by: &["/usr/bin/dpkg-shlibdeps"] },
+];
+
 /// For `cargo xtask vm`. The kernel is only downloaded, not installed.
 pub const FOR_VM: &[Package] = &[
     Package { name: "busybox-static", shown_by: &["/bin/busybox", "/usr/bin/busybox"] },

@@ -1,0 +1,172 @@
+//! A Debian machine: a tree from mmdebstrap, in namespaces of its own, with systemd as its first process.
+
+use acceptance::docker::{Answer, answer};
+use acceptance::nodes::gantry;
+use acceptance::suite::Fixture;
+use acceptance::{image, packages, wait};
+use gantry_linux::cgroup::{Cgroup, Hierarchies};
+use std::cell::RefCell;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+/// Name of the machine's cgroup and of its folder.
+const NAME: &str = "gantry-package";
+/// The time that anything may take on a loaded host.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Lets dpkg neither wait for the disk nor index man pages.
+const HURRY: &str =
+    "echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/99mmdebstrap; rm -f /var/lib/man-db/auto-update";
+/// Undoes that until the next case.
+pub const TAKE_TIME: &str = "rm /etc/dpkg/dpkg.cfg.d/99mmdebstrap; touch /var/lib/man-db/auto-update";
+
+/// The machine. The packages and an image's files are in /root, where all commands run.
+pub struct Machine {
+    root: PathBuf,
+    cgroup: Cgroup,
+    /// `unshare`, whose only child is systemd.
+    parent: RefCell<Option<Child>>,
+}
+
+/// Debian, with what makes apt slow on a real machine: lists of packages, and the index of man pages.
+fn debian() -> PathBuf {
+    packages::once(env!("CARGO_TARGET_TMPDIR"), "systemd-machine", |half| {
+        let mut command = Command::new("mmdebstrap");
+        command.args(["--quiet", "--variant=apt", "--dpkgopt=force-unsafe-io", "--skip=cleanup/apt/lists"]);
+        command.arg("--include=systemd-sysv,dbus,ca-certificates,man-db");
+        command.arg("bookworm").arg(half).arg("deb http://deb.debian.org/debian bookworm main");
+        command
+    })
+}
+
+impl Machine {
+    /// Boots a fresh one. First removes what a killed run has left.
+    pub fn new() -> Self {
+        let cgroup = Hierarchies::detect().and_then(|all| Cgroup::at(&all.only_unified(), NAME));
+        let cgroup = cgroup.unwrap_or_else(|e| panic!("find the cgroups: {e}"));
+        let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(NAME);
+        let machine = Self { root, cgroup, parent: RefCell::default() };
+        machine.remove();
+        packages::printed(Command::new("cp").arg("--archive").arg(debian()).arg(&machine.root));
+        let own = || gantry().with_file_name("package/gantry.deb");
+        let deb = std::env::var_os("GANTRY_DEB").map_or_else(own, PathBuf::from);
+        let beside = |name| (deb.with_file_name(name), name);
+        for (from, name) in
+            [(deb.clone(), "gantry.deb"), beside("gantry-docker.deb"), beside("gantry.tar.gz")]
+        {
+            let copied = fs::copy(&from, machine.path("root").join(name));
+            copied.unwrap_or_else(|e| {
+                panic!("copy {}: {e}; `cargo xtask package --debug` makes it", from.display())
+            });
+        }
+        machine.write("root/image.tar", &image::sample_rootfs());
+        machine.boot();
+        machine.ok(HURRY);
+        machine
+    }
+
+    /// Where the host sees a file of the machine's disk.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    /// Writes a file of the machine's disk.
+    pub fn write(&self, name: &str, content: &[u8]) {
+        fs::write(self.path(name), content).unwrap_or_else(|e| panic!("write {name}: {e}"));
+    }
+
+    /// Starts systemd, and waits until it has started everything.
+    pub fn boot(&self) {
+        self.cgroup.create().unwrap_or_else(|e| panic!("make the machine's cgroup: {e}"));
+        let folder = &self.cgroup.folders().first().expect("the host has cgroups of version 2").path;
+        let enter = r#"echo $$ >"$0/cgroup.procs" && exec unshare --mount --cgroup --pid --net --uts --ipc --kill-child sh -c "$@""#;
+        let mut command = Command::new("sh");
+        command.args(["-c", enter]).arg(folder).args([include_str!("boot.sh"), "boot.sh"]).arg(&self.root);
+        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn();
+        self.parent.replace(Some(child.unwrap_or_else(|e| panic!("start the machine: {e}"))));
+        wait::until("systemd has started", PATIENCE, || {
+            let pid = self.first_process().ok_or("there is no first process")?;
+            // Before that, a command would run among the host's files.
+            let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+            wait::that(name == "systemd\n", name)
+        });
+        self.until("systemctl is-system-running | grep -xE 'running|degraded'");
+    }
+
+    /// Shuts the machine down in order.
+    pub fn power_off(&self) {
+        // The command may be ended before it has the answer.
+        self.try_run("systemctl poweroff");
+        let mut parent = self.parent.take().expect("the machine runs");
+        wait::finish(&mut parent).unwrap_or_else(|e| panic!("wait for the machine's end: {e}"));
+        self.cgroup.remove().unwrap_or_else(|e| panic!("remove the machine's cgroup: {e}"));
+    }
+
+    fn first_process(&self) -> Option<u32> {
+        let parent = self.parent.borrow().as_ref()?.id();
+        fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).ok()?.trim().parse().ok()
+    }
+
+    /// Runs a shell script as the machine's root. It ends at the first command that fails.
+    pub fn try_run(&self, script: &str) -> Answer {
+        let pid = self.first_process().expect("the machine runs").to_string();
+        let mut command = Command::new("nsenter");
+        command
+            .args(["--all", "--target", &pid, "sh", "-ec", &format!("cd /root\n{script}")])
+            .stdin(Stdio::null());
+        command.env_clear().env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
+        command.env("HOME", "/root").env("DEBIAN_FRONTEND", "noninteractive");
+        answer(wait::output(&mut command).unwrap_or_else(|e| panic!("run {script}: {e}")))
+    }
+
+    /// The output of a script that must succeed.
+    pub fn ok(&self, script: &str) -> String {
+        let Answer { code, out, err } = self.try_run(script);
+        assert_eq!(code, 0, "{script}\nout: {out}\nerr: {err}\n{}", self.journal());
+        out.trim_end().to_owned()
+    }
+
+    /// Repeats a script until it succeeds.
+    pub fn until(&self, script: &str) {
+        wait::until(script, PATIENCE, || {
+            let Answer { code, out, err } = self.try_run(script);
+            wait::that(code == 0, out + &err)
+        });
+    }
+
+    /// What Gantry's units have logged since the boot.
+    pub fn journal(&self) -> String {
+        self.try_run("journalctl --boot --unit 'gantry*' --output cat | tail -n 200").out
+    }
+
+    fn remove(&self) {
+        if let Err(error) = self.cgroup.end() {
+            eprintln!("end the machine's processes: {error}");
+        }
+        if let Some(mut parent) = self.parent.take() {
+            let _reaped = parent.wait();
+        }
+        // The machine's mounts were its own, and are gone.
+        let _none = fs::remove_dir_all(&self.root);
+    }
+}
+
+impl Fixture for Machine {
+    fn restore(&self) -> Result<(), String> {
+        self.ok(HURRY);
+        let Answer { code, err, .. } = self.try_run(
+            "dpkg --purge gantry-docker gantry docker-cli
+             rm -rf /var/lib/gantry /etc/systemd/system/gantry* /srv/*
+             journalctl --rotate --vacuum-time 1us",
+        );
+        wait::that(code == 0, err)
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        self.remove();
+    }
+}

@@ -1,0 +1,111 @@
+//! The files that the Debian package and the archive have in common.
+
+use super::tree::{self, Tree};
+use super::{Source, date, materials};
+use crate::{Outcome, printed, root};
+use std::path::Path;
+use std::process::Command;
+
+const UNITS: [&str; 4] = ["gantry.service", "gantry.socket", "gantry-containers.service", "gantry.slice"];
+
+/// The text of a file in `packaging/`.
+pub fn given(name: &str) -> Result<String, String> {
+    tree::read(&root().join("packaging").join(name))
+}
+
+/// Whether `packaging/` has such a file.
+pub fn is_given(name: &str) -> bool {
+    root().join("packaging").join(name).exists()
+}
+
+/// The files that are the same below /usr and below /usr/local.
+pub fn shared(source: &Source<'_>, work: &Tree) -> Result<Tree, String> {
+    let tree = Tree::fresh(work.path("shared"))?;
+    for name in ["gantry", "gantry-runtime"] {
+        let mut strip = Command::new("strip");
+        strip.args(["--remove-section=.comment", "-o"]).arg(tree.place(&format!("bin/{name}"))?);
+        printed(strip.arg(source.built.folder.join(name)))?;
+    }
+    manual(source, &tree)?;
+    tree.write("lib/sysusers.d/gantry.conf", given("sysusers.conf")?)?;
+    tree.write("share/doc/gantry/examples/daemon.json", given("daemon.json")?)?;
+    tree.write("share/doc/gantry/install.md", tree::read(&root().join("docs/install.md"))?)?;
+    let parts = materials::Materials::find()?;
+    tree.write(
+        "share/gantry/gantry.cdx.json",
+        parts.cyclonedx(&source.version, &date(source.epoch, "+%FT%TZ")?),
+    )?;
+    tree.write("share/doc/gantry/third-party-licences", parts.licences()?)?;
+    tree.compress("share/doc/gantry/third-party-licences")?;
+    Ok(tree)
+}
+
+/// Writes systemd's units below a prefix, for executables in `programs`.
+pub fn units(tree: &Tree, prefix: &str, programs: &str) -> Outcome {
+    UNITS.iter().try_for_each(|name| {
+        let text =
+            given(&format!("systemd/{name}"))?.replace("/usr/bin/gantry", &format!("{programs}/gantry"));
+        tree.write(&format!("{prefix}lib/systemd/system/{name}"), text)
+    })
+}
+
+/// Writes the completions of a program, by the name of its file. zsh has different folders below /usr and /usr/local.
+pub fn completions(program: &Path, tree: &Tree, share: &str, of_zsh: &str) -> Outcome {
+    let name = program.file_name().unwrap_or_default().display();
+    for (shell, file) in [
+        ("bash", format!("bash-completion/completions/{name}")),
+        ("zsh", format!("zsh/{of_zsh}/_{name}")),
+        ("fish", format!("fish/vendor_completions.d/{name}.fish")),
+    ] {
+        tree.write(&format!("{share}/{file}"), printed(Command::new(program).args(["completion", shell]))?)?;
+    }
+    Ok(())
+}
+
+/// The commands write their own pages. The servers and the runtime have a finished help text, which becomes theirs.
+fn manual(source: &Source<'_>, tree: &Tree) -> Outcome {
+    printed(Command::new(tree.path("bin/gantry")).arg("manual").arg(tree.folder("share/man/man1")?))?;
+    let day = date(source.epoch, "+%F")?;
+    for (name, program, words, about) in [
+        ("gantry-daemon", "gantry", &["daemon", "--help"][..], "the daemon of a node"),
+        ("gantry-registry", "gantry", &["registry", "--help"], "an OCI registry"),
+        ("gantry-runtime", "gantry-runtime", &["--help"], "an OCI runtime with the command line of runc"),
+    ] {
+        let help = printed(Command::new(tree.path("bin").join(program)).args(words))?;
+        tree.write(&format!("share/man/man8/{name}.8"), page(name, about, &day, &help))?;
+    }
+    tree.compress("share/man")
+}
+
+/// A page of section 8. An indented line of the help is a term, with its explanation after two spaces or in the lines below.
+fn page(name: &str, about: &str, day: &str, help: &str) -> String {
+    let escape = |text: &str| format!("\\&{}\n", text.trim().replace('\\', "\\e").replace('-', "\\-"));
+    let mut page = format!(
+        ".TH {name} 8 {day} Gantry \"Gantry Manual\"\n.ad l\n.SH NAME\n{name} \\- {about}\n.SH DESCRIPTION\n"
+    );
+    for line in help.lines() {
+        let depth = line.len() - line.trim_start().len();
+        let (term, explanation) = line.trim().split_once("  ").unwrap_or((line, ""));
+        page += &match depth {
+            _ if line.is_empty() => ".PP\n".to_owned(),
+            1..=8 => format!(".TP\n\\fB{}\\fR\n{}", escape(term).trim_end(), escape(explanation)),
+            _ => escape(line),
+        };
+    }
+    page + ".SH SEE ALSO\n.BR gantry (1)\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_of_a_help_text_become_terms_and_no_line_becomes_a_request() {
+        let page =
+            page("x", "y", "2026-01-01", ".Logs\n  -D, --debug   Log more,\n                and a \\\n");
+        assert!(
+            page.contains("\n\\&.Logs\n.TP\n\\fB\\&\\-D, \\-\\-debug\\fR\n\\&Log more,\n\\&and a \\e\n"),
+            "{page}"
+        );
+    }
+}
