@@ -159,6 +159,7 @@ impl Fixture for Machine {
         let Answer { code, err, .. } = self.try_run(
             "dpkg --purge gantry-docker gantry docker-cli
              rm -rf /var/lib/gantry /etc/systemd/system/gantry* /srv/*
+             systemctl reset-failed
              journalctl --rotate --vacuum-time 1us",
         );
         wait::that(code == 0, err)

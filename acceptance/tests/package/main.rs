@@ -57,6 +57,9 @@ fn installed_it_runs_a_container_at_once(machine: &Machine) {
     for (page, wanted) in [("gantry-container-run", "--publish"), ("gantry-daemon", "--data-root")] {
         assert!(machine.ok(&format!("man {page}")).contains(wanted), "{page}");
     }
+    let refused = machine
+        .try_run("echo nonsense >/etc/gantry/daemon.json; systemctl stop gantry; timeout 60 gantry ps");
+    assert_eq!(refused.code, 1, "a client does not wait for a daemon that can't start: {refused:?}");
     let materials = machine.ok("cat /usr/share/gantry/gantry.cdx.json");
     for (part, is_shipped) in
         [("cargo/rustls", true), ("npm/preact", true), ("cargo/proptest", false), ("npm/esbuild", false)]
@@ -144,13 +147,18 @@ fn a_shutdown_stops_containers_in_order(machine: &Machine) {
     );
     machine.ok("gantry run -d --name once --stop-timeout 1 sample sleep 1000
          gantry run -d --name resting --restart unless-stopped sample sleep 1000
-         gantry stop --timeout 0 resting");
+         gantry stop --timeout 0 resting
+         gantry swarm init --advertise-addr 127.0.0.1
+         gantry service create --detach --no-resolve-image --name shop --stop-signal KILL sample sleep 1000");
+    let has_task = "gantry ps | grep shop.1";
+    machine.until(has_task);
     machine.power_off();
     assert_eq!(std::fs::read_to_string(machine.path("srv/ends")).unwrap_or_default(), "web\ndb\n");
     machine.boot();
     machine.until("test -e /srv/db -a -e /srv/web");
+    machine.until(has_task);
     assert_eq!(
-        machine.ok("gantry ps --all --filter status=exited --format '{{.Names}}' | sort"),
+        machine.ok("gantry ps --all --filter status=exited --format '{{.Names}}' | grep -v shop | sort"),
         "once\nresting"
     );
     assert_eq!(machine.ok("gantry inspect --format '{{.State.ExitCode}}' once"), "137");

@@ -64,8 +64,12 @@ pub fn completions(program: &Path, tree: &Tree, share: &str, of_zsh: &str) -> Ou
 
 /// The commands write their own pages. The servers and the runtime have a finished help text, which becomes theirs.
 fn manual(source: &Source<'_>, tree: &Tree) -> Outcome {
-    printed(Command::new(tree.path("bin/gantry")).arg("manual").arg(tree.folder("share/man/man1")?))?;
     let day = date(source.epoch, "+%F")?;
+    printed(
+        Command::new(tree.path("bin/gantry"))
+            .args(["manual", "--date", &day])
+            .arg(tree.folder("share/man/man1")?),
+    )?;
     for (name, program, words, about) in [
         ("gantry-daemon", "gantry", &["daemon", "--help"][..], "the daemon of a node"),
         ("gantry-registry", "gantry", &["registry", "--help"], "an OCI registry"),

@@ -3,11 +3,14 @@
 use crate::app::App;
 use crate::error::{Error, Result};
 use clap::{Args, CommandFactory};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Arguments.
 #[derive(Debug, Args)]
 pub struct Arguments {
+    /// The day that the pages name, such as 2026-12-25
+    #[arg(long)]
+    date: String,
     /// Folder, which must exist
     folder: PathBuf,
 }
@@ -16,12 +19,17 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<()> {
     let mut command = App::command();
     command.build();
-    write(&command, &arguments.folder)
+    write(&command, arguments)
         .map_err(Error::io(format!("write man pages into {}", arguments.folder.display())))
 }
 
-fn write(command: &clap::Command, folder: &Path) -> std::io::Result<()> {
-    let page = clap_mangen::Man::new(command.clone());
-    page.source(concat!("Gantry ", env!("CARGO_PKG_VERSION"))).manual("Gantry Manual").generate_to(folder)?;
-    command.get_subcommands().filter(|below| !below.is_hide_set()).try_for_each(|below| write(below, folder))
+fn write(command: &clap::Command, arguments: &Arguments) -> std::io::Result<()> {
+    let page = clap_mangen::Man::new(command.clone()).date(&arguments.date);
+    page.source(concat!("Gantry ", env!("CARGO_PKG_VERSION")))
+        .manual("Gantry Manual")
+        .generate_to(&arguments.folder)?;
+    command
+        .get_subcommands()
+        .filter(|below| !below.is_hide_set())
+        .try_for_each(|below| write(below, arguments))
 }
