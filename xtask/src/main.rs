@@ -93,6 +93,8 @@ fn cargo() -> Command {
             command.env_remove(name);
         }
     }
+    // It is for the packages. No executable holds a time, but each new value would compile the parts in C again.
+    command.env_remove("SOURCE_DATE_EPOCH");
     command
 }
 

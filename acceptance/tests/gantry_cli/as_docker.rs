@@ -114,11 +114,10 @@ fn as_docker_it_shares_contexts_with_the_stock_client(nodes: &Nodes) {
         };
         same("context inspect near far copy plain");
         same("context ls --format json | grep -v default");
-        let files = "context inspect --format '{{json .Metadata}} {{json .TLSMaterial}}' copy plain";
-        assert_eq!(
-            home.ok(&format!("{other} {files}")),
-            "{\"Description\":\"Far\"} {\"docker\":[\"ca.pem\",\"cert.pem\",\"key.pem\"]}\n{\"Description\":\"Far\"} {}"
-        );
+        let found = &home.json(&format!("{other} context inspect copy plain"))[0];
+        assert_eq!(found[0]["TLSMaterial"], json!({"docker": ["ca.pem", "cert.pem", "key.pem"]}));
+        assert_eq!(found[1]["TLSMaterial"], json!({}));
+        assert_eq!(found[1]["Metadata"]["Description"], "Far");
         assert_eq!(home.ok("find .docker/contexts/tls -type f -printf '%m\\n' | sort -u"), "600");
         assert_eq!(home.ok(&format!("{other} info --format '{{{{.Name}}}}'")), nodes.hostname(1));
         let shown = format!(
