@@ -1,6 +1,7 @@
 //! `gantry system …`, and commands about the whole daemon or a registry.
 
 pub mod df;
+pub mod dial_stdio;
 pub mod events;
 pub mod gc;
 pub mod info;
@@ -18,6 +19,9 @@ use clap::Subcommand;
 pub enum System {
     /// Show disk usage
     Df(df::Arguments),
+    /// Join standard input and output to the daemon's API
+    #[command(hide = true)]
+    DialStdio,
     /// Get real time events from the server
     Events(events::Arguments),
     /// Remove what nothing uses, as the daemon does by itself
@@ -33,6 +37,7 @@ impl System {
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
             System::Df(arguments) => df::run(arguments, context).await,
+            System::DialStdio => dial_stdio::run(context).await,
             System::Events(arguments) => events::run(arguments, context).await,
             System::Gc(arguments) => gc::run(arguments, context).await,
             System::Info(arguments) => info::run(arguments, context).await,
