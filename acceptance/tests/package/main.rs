@@ -3,6 +3,7 @@
 //! `GANTRY_DEB` names another gantry.deb than that of the debug build. The other two products must lie beside it.
 
 mod machine;
+mod migration;
 
 use acceptance::suite::{self, Case};
 use machine::Machine;
@@ -17,6 +18,10 @@ const CASES: &[Case<Machine>] = &[
     ("remove_keeps_all_data_and_purge_keeps_volumes", remove_keeps_all_data_and_purge_keeps_volumes),
     ("the_name_docker_is_lent_and_given_back", the_name_docker_is_lent_and_given_back),
     ("the_archive_runs_from_usr_local", the_archive_runs_from_usr_local),
+    (
+        "docker_rests_after_a_switch_also_after_a_boot",
+        migration::docker_rests_after_a_switch_also_after_a_boot,
+    ),
 ];
 
 const DAEMON: &str = "systemctl show --value --property MainPID gantry.service";
