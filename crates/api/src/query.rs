@@ -109,12 +109,11 @@ impl Query {
         }
     }
 
-    /// A JSON value.
+    /// A JSON value. Go's clients write `null` for a list that they have not set.
     pub fn json<T: serde::de::DeserializeOwned>(&self, name: &str) -> Result<Option<T>, QueryError> {
         match self.text(name) {
             None => Ok(None),
             Some(value) => serde_json::from_str(value)
-                .map(Some)
                 .map_err(|source| QueryError::NotJson { name: name.to_owned(), source }),
         }
     }

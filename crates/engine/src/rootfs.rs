@@ -6,11 +6,8 @@ use crate::container::Container;
 use crate::error::{Error, Result, io};
 use crate::record::Rootfs;
 use gantry_images::changes::look_up;
-use gantry_images::pack::{PackError, pack};
-use gantry_images::tarball::TarReader;
-use gantry_images::unpack::{Limits, Whiteouts, unpack};
 use gantry_linux::mount::{Detached, MountError};
-use gantry_linux::root::{Links, Owner, Root};
+use gantry_linux::root::{Links, Root};
 use gantry_linux::user::{self, Identity};
 use gantry_model::container::{MountSource as Source, clean_path};
 use rustix::fs::{FileType, Stat};
@@ -64,31 +61,6 @@ pub(crate) fn root_of(mount: &Detached) -> Result<Root> {
     )
     .map_err(|error| Error::Io { act: "open", path: "/".into(), source: error.into() })?;
     Ok(Root::from_fd(fd, "/"))
-}
-
-/// Copies a tree with owners, modes, times and attributes. It is packed and unpacked at the same time. Blocks.
-pub(crate) fn copy_tree(source: Root, target: Root, whiteouts: Whiteouts) -> std::io::Result<()> {
-    let failed =
-        |error: &(dyn std::error::Error + 'static)| std::io::Error::other(crate::error::whole(error));
-    let stat = source.stat("", Links::Follow).map_err(|error| failed(&error))?;
-    let owner = Owner { uid: Some(stat.st_uid), gid: Some(stat.st_gid) };
-    let attributes =
-        target.chown("", Links::Follow, owner).and_then(|()| target.chmod("", stat.st_mode & 0o7777));
-    attributes.map_err(|error| failed(&error))?;
-    let (from, to) = std::os::unix::net::UnixStream::pair()?;
-    let packer = std::thread::spawn(move || {
-        let mut out = std::io::BufWriter::with_capacity(128 * 1024, to);
-        match pack(&source, &mut out, whiteouts) {
-            // The reader has ended, and knows why.
-            Err(PackError::Write(_)) => Ok(()),
-            packed => packed.map_err(|error| failed(&error)),
-        }
-    });
-    let mut archive = TarReader::new(std::io::BufReader::with_capacity(128 * 1024, from));
-    let unpacked = unpack(&mut archive, target, &Limits::default(), whiteouts);
-    drop(archive);
-    packer.join().unwrap_or_else(|_| Err(std::io::Error::other("the packing thread ended")))?;
-    unpacked.map(drop).map_err(|error| failed(&error))
 }
 
 /// The root of a running container as its own process sees it, including mounts.

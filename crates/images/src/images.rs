@@ -196,6 +196,18 @@ impl Store {
         }
     }
 
+    /// For each image, the bytes in those of its layers that another image has, too.
+    pub fn shared_sizes(&self) -> BTreeMap<ImageId, u64> {
+        let state = self.catalog.read();
+        let chains: Vec<_> =
+            state.images.iter().map(|(id, record)| (ImageId::new(*id), record.chain())).collect();
+        let mut users: BTreeMap<&Digest, usize> = BTreeMap::new();
+        chains.iter().flat_map(|(_, chain)| chain).for_each(|layer| *users.entry(layer).or_default() += 1);
+        let size =
+            |layer: &Digest| state.layers.get(layer).filter(|_| users[layer] > 1).map(|layer| layer.size);
+        chains.iter().map(|(id, chain)| (*id, chain.iter().filter_map(size).sum())).collect()
+    }
+
     /// How an image was built, newest step first.
     pub fn history(&self, name: &str) -> Result<Vec<HistoryEntry>> {
         let image = self.get(name)?;

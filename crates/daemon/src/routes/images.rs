@@ -123,11 +123,12 @@ fn summary(daemon: &Daemon, image: &gantry_images::Summary, call: &Call, count: 
 
 /// All images and the total size of their layers, for `/system/df`.
 pub(super) async fn usage(daemon: &Daemon, call: &Call) -> Result<(Vec<ImageSummary>, i64), ApiError> {
-    let (list, size) = blocking(daemon, |images| Ok((images.list(), images.layers_size()))).await?;
+    let (list, shared, size) =
+        blocking(daemon, |images| Ok((images.list(), images.shared_sizes(), images.layers_size()))).await?;
     let images = list.iter().map(|image| {
         let entry = summary(daemon, image, call, true);
-        // Shared layers are not counted yet. With 0, clients compute correct sums.
-        ImageSummary { shared_size: 0, ..entry }
+        let shared = shared.get(&image.id).copied().unwrap_or(0);
+        ImageSummary { shared_size: i64::try_from(shared).unwrap_or(i64::MAX), ..entry }
     });
     Ok((images.collect(), i64::try_from(size).unwrap_or(i64::MAX)))
 }

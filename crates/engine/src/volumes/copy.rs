@@ -1,10 +1,9 @@
 //! Copies an image's files at a path into a volume.
 
 use crate::error::{Result, io};
-use crate::rootfs::{copy_tree, mount_error, root_of};
-use gantry_images::unpack::Whiteouts;
+use crate::rootfs::{mount_error, root_of};
 use gantry_linux::mount::Detached;
-use gantry_linux::root::Root;
+use gantry_linux::root::{Links, Root};
 use std::path::{Path, PathBuf};
 
 /// Copies an image's files at a path into an empty volume, with owners, modes, times and attributes. If the
@@ -21,7 +20,43 @@ pub(super) fn copy_up(lower: &[PathBuf], path: &str, target: Root, volume: &Path
         }
         Err(error) => return Err(error.into()),
     };
-    copy_tree(source, target, Whiteouts::Literal).map_err(io("copy the image's content into", volume))
+    copy_attributes(&source, &target)?;
+    copy_tree(source, target, volume)
+}
+
+fn copy_attributes(source: &Root, target: &Root) -> Result<()> {
+    use gantry_linux::root::Owner;
+    let stat = source.stat("", Links::Follow)?;
+    target.chown("", Links::Follow, Owner { uid: Some(stat.st_uid), gid: Some(stat.st_gid) })?;
+    target.chmod("", stat.st_mode & 0o7777)?;
+    Ok(())
+}
+
+/// Packs one tree and unpacks it into another. Both run at the same time, connected by a socket.
+fn copy_tree(source: Root, target: Root, name: &Path) -> Result<()> {
+    let (from, to) = std::os::unix::net::UnixStream::pair().map_err(io("make a pipe for", name))?;
+    let packer = std::thread::spawn(move || {
+        let mut out = std::io::BufWriter::with_capacity(128 * 1024, to);
+        gantry_images::pack::pack(&source, &mut out, gantry_images::unpack::Whiteouts::Literal)
+            .map_err(|error| crate::error::whole(&error))?;
+        std::io::Write::flush(&mut out).map_err(|error| error.to_string())
+    });
+    let reader = std::io::BufReader::with_capacity(128 * 1024, from);
+    let mut archive = gantry_images::tarball::TarReader::new(reader);
+    let unpacked = gantry_images::unpack::unpack(
+        &mut archive,
+        target,
+        &gantry_images::unpack::Limits::default(),
+        gantry_images::unpack::Whiteouts::Literal,
+    );
+    drop(archive);
+    let packed = packer.join().unwrap_or_else(|_| Err("the packing thread ended".to_owned()));
+    let failed = |text: String| io("copy the image's content into", name)(std::io::Error::other(text));
+    packed.map_err(failed)?;
+    unpacked.map_err(|error| {
+        io("copy the image's content into", name)(std::io::Error::other(crate::error::whole(&error)))
+    })?;
+    Ok(())
 }
 
 /// A read-only mount of only the image's layers, for the first content of volumes.
