@@ -53,7 +53,11 @@ fn wanted_things(server: &Server) -> Vec<String> {
     let place = docker.inspect(&linked)["Mountpoint"].as_str().expect("a path").to_owned();
     std::fs::remove_dir_all(&place).expect("removed");
     std::os::unix::fs::symlink(server.context(""), place).expect("a link");
+    let bound = left_volume(docker, &image);
+    let path = docker.inspect(&bound)["Mountpoint"].as_str().expect("a path").to_owned();
     let reasons = [
+        (make("run -d", &format!("-v {path}:/data")), "it is running"),
+        (bound, "a container or a volume mounts it by its path"),
         (make("run -d", ""), "it is running"),
         (paused, "it is paused"),
         (make("create", "--restart unless-stopped"), "it has a restart policy"),

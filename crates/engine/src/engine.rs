@@ -111,6 +111,18 @@ impl Engine {
         self.context.trash.await_empty();
     }
 
+    /// The places of the host that containers and volumes name by their paths, with links resolved. One of them may lie in a volume,
+    /// which does not count that as a use. Blocks.
+    pub fn bound_paths(&self) -> Vec<std::path::PathBuf> {
+        let mounts = self.containers.list().into_iter().flat_map(|view| view.mounts);
+        let binds = mounts.filter(|mount| mount.r#type == "bind").map(|mount| mount.source);
+        let volumes = self.volumes.list(&Filters::new()).unwrap_or_default();
+        let devices = volumes.into_iter().filter_map(|mut volume| volume.options.remove("device"));
+        let named: std::collections::BTreeSet<String> =
+            binds.chain(devices).filter(|path| path.starts_with('/')).collect();
+        named.into_iter().filter_map(|path| std::fs::canonicalize(path).ok()).collect()
+    }
+
     /// Disk usage of containers and volumes.
     pub async fn disk_usage(&self) -> Result<DiskUsage> {
         let volumes = self.volumes.sizes().await?.into_iter();

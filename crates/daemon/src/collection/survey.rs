@@ -35,8 +35,10 @@ pub struct Seen {
 pub async fn survey(daemon: &Daemon, sizes: Sizes) -> Result<(Vec<Thing>, Seen), CollectionError> {
     let (settings, mut seen) = (&daemon.settings.collection, Seen::default());
     let mut things = containers(daemon, sizes, &mut seen).await;
+    let engine = daemon.engine.clone();
+    let bound = blocking(move || engine.bound_paths()).await?;
     for stock in daemon.engine.volumes.stock()? {
-        things.push(volume(stock, sizes, settings, &mut seen).await?);
+        things.push(volume(stock, &bound, sizes, settings, &mut seen).await?);
     }
     let images = Arc::clone(&daemon.images);
     let stock = blocking(move || images.stock()).await?;
@@ -76,11 +78,19 @@ async fn containers(daemon: &Daemon, sizes: Sizes, seen: &mut Seen) -> Vec<Thing
 
 async fn volume(
     stock: VolumeStock,
+    bound: &[std::path::PathBuf],
     sizes: Sizes,
     settings: &Settings,
     seen: &mut Seen,
 ) -> Result<Thing, CollectionError> {
     let (view, kept) = (stock.volume.clone(), worth::kept_volume(&stock, settings));
+    let is_bound = || {
+        let folder = view.mountpoint.parent().and_then(|folder| folder.canonicalize().ok());
+        folder.is_some_and(|folder| bound.iter().any(|path| path.starts_with(&folder)))
+    };
+    let kept = kept.or_else(|| {
+        is_bound().then(|| Worth::Kept("a container or a volume mounts it by its path".to_owned()))
+    });
     let contents = match (&kept, sizes) {
         (Some(_), Sizes::OfCandidates) => Contents::Elsewhere,
         _ => blocking(move || view.contents()).await?,
