@@ -14,6 +14,11 @@ pub fn obstacles((): &()) {
     docker.ok(&format!("{run} --name passing --rm sample:1"));
     docker.ok(&format!("{run} --name user -v data:/data sample:1"));
     docker.ok(&format!("{run} --name fine -p 8080:80 sample:1"));
+    docker.ok("run --rm -v far:/far sample:1 touch /far/file");
+    docker.ok(&format!(
+        "{run} --name sideways -v {}/volumes/far/_data:/far sample:1",
+        machine.root().display()
+    ));
     gantry.ok("create --name twin -v data:/data sample:1");
     let before = machine.fingerprint();
 
@@ -40,6 +45,8 @@ pub fn obstacles((): &()) {
     machine.answers("http://NODE1:8080/");
     assert!(gantry.fails(&machine.line("--yes")).err.contains("a migration is open"));
     assert!(gantry.ok("migrate --finish --yes").contains("something was left with it"));
+    gantry.ok("restart sideways");
+    assert_eq!(gantry.ok("exec sideways ls /far"), "file", "the volume's old path still leads to it");
     std::fs::remove_file(docker.socket()).expect("the link");
     machine.start_docker();
     assert_eq!(docker.ok("ps -a --format {{.Names}}"), "user\ntwin", "Docker has what was left with it");

@@ -45,7 +45,8 @@ fn there_and_back(kind: Kind) {
     machine.docker_is_kept_from_starting();
     server.write("gantry");
 
-    machine.gantry().ok("migrate --back --yes");
+    server.renew_project();
+    machine.gantry().ok("migrate --back --yes --force");
     server.works_under("docker", &["docker", "gantry"]);
     machine.gantry_is_empty();
 
@@ -148,13 +149,14 @@ fn settings((): &()) {
         "sleep 1000",
     );
     docker.ok("network connect inner rich");
+    docker.ok("network connect bridge rich");
     run("--name files -v /anonymous --mount type=volume,dst=/mounted", "echo said; sleep 1000");
     docker.ok_args(&[
         "exec",
         "files",
         "sh",
         "-c",
-        "echo new >/new; rm /etc/group; rm -r /var; mkdir /var; echo kept >/anonymous/file",
+        "echo new >/new; rm /etc/group; rm -r /var; mkdir /var; echo kept >/anonymous/file; echo mine >/bin/.wh.ls; ln /new /same; dd if=/new of=/holes bs=1M seek=300",
     ]);
     run(
         "--name local --log-driver local --link files:friend --volumes-from files:ro",
@@ -174,6 +176,13 @@ fn settings((): &()) {
     let before = names.map(|name| asked(&docker.inspect(name)));
     let places = "inspect --format {{range.NetworkSettings.Networks}}{{.IPAddress}},{{.GlobalIPv6Address}};{{end}} rich files local";
     let addresses = docker.ok(places);
+    let gateway = || {
+        docker
+            .ok("exec rich ip route")
+            .lines()
+            .find_map(|line| Some(line.strip_prefix("default via ")?.split(' ').next()?.to_owned()))
+    };
+    let route = gateway();
 
     machine.migrate("--yes");
     for (name, before) in names.iter().zip(before) {
@@ -191,6 +200,9 @@ fn settings((): &()) {
     assert_eq!(docker.ok("exec files cat /new /anonymous/file"), "new\nkept");
     assert_eq!(docker.ok("exec files ls /var"), "");
     docker.fails("exec files cat /etc/group");
+    assert_eq!(docker.ok("exec files cat /bin/.wh.ls"), "mine");
+    assert_eq!(docker.ok("exec files stat -c %h,%b /same /holes"), "2,8\n1,8");
+    assert_eq!(gateway(), route);
     assert_eq!(docker.ok("exec local cat /anonymous/file"), "kept");
     assert!(docker.ok("exec local cat /etc/hosts").contains("friend"));
     assert_eq!(docker.ok("exec heir cat /given/file"), "given");
@@ -232,6 +244,22 @@ fn hidden_layers((): &()) {
     assert!(machine.migrate("--yes").contains("outside volumes is not taken over"));
     assert_eq!(machine.gantry().ok("images -q --no-trunc sample:1"), id);
     machine.answers("http://NODE1:8080/");
+    // Debian's own client goes on, with both of its builders.
+    let folder = machine.nodes.path("context");
+    std::fs::create_dir(&folder)
+        .and_then(|()| std::fs::write(folder.join("Dockerfile"), "FROM sample:1\nRUN touch /made"))
+        .expect("a context");
+    for buildkit in ["0", "1"] {
+        let mut build = machine.docker().by("/usr/bin/docker".into()).command([
+            "build",
+            "-t",
+            &format!("made:{buildkit}"),
+        ]);
+        acceptance::packages::printed(build.env("DOCKER_BUILDKIT", buildkit).arg(&folder));
+        machine.docker().ok(&format!("run made:{buildkit} ls /made"));
+    }
+    let used = machine.docker().by("/usr/bin/docker".into()).ok("system df");
+    assert!(!used.contains(" -"), "{used}");
 }
 
 fn main() -> ExitCode {

@@ -125,6 +125,12 @@ impl<'m> Server<'m> {
         compose.ok(&format!("-f {} {line}", self.machine.nodes.path("compose.yaml").display()));
     }
 
+    /// Makes the project's containers and networks anew.
+    pub fn renew_project(&self) {
+        self.compose("down");
+        self.compose("up -d");
+    }
+
     fn sql(&self, text: &str) -> String {
         self.machine.until("PostgreSQL answers", || {
             let answer = self.docker.try_run(["exec", "pg", "psql", "-h/tmp", "-At", "-c", text]);

@@ -16,13 +16,18 @@ pub fn services((): &()) {
             + docker.with_input("secret create key -", b"hush").code,
         0
     );
-    let create = "service create -q --no-resolve-image --stop-signal KILL --network town";
+    let create = "service create -d --no-resolve-image --stop-signal KILL --network town";
     docker.ok(&format!(
         "{create} --name web --replicas 2 -p 8080:80 --config motto --secret key --mount src=kept,dst=/kept \
          --constraint node.id=={node} --constraint node.labels.zone==a sample:1"
     ));
     docker.ok(&format!("{create} --name agent --mode global sample:1"));
     docker.ok(&format!("{create} --name once --mode replicated-job sample:1 true"));
+    let are_up = || {
+        let listed = docker.try_run("service ls --format {{.Name}}={{.Replicas}}".split(' ')).out;
+        wait::that(listed.contains("agent=1/1") && listed.contains("web=2/2"), listed)
+    };
+    machine.until("Docker runs the services", are_up);
     docker.ok("run -d --name guest --stop-signal KILL --network town sample:1");
     let task = || {
         machine.until("a task runs", || {
@@ -50,10 +55,7 @@ pub fn services((): &()) {
 
     gantry.ok("migrate --back --yes");
     machine.gantry_is_empty();
-    machine.until("Docker runs the services again", || {
-        let listed = docker.try_run("service ls --format {{.Name}}={{.Replicas}}".split(' ')).out;
-        wait::that(listed.contains("agent=1/1") && listed.contains("web=2/2"), listed)
-    });
+    machine.until("Docker runs the services again", are_up);
     assert_eq!(docker.inspect("guest")["State"]["Status"], "running");
 
     machine.stop_docker();

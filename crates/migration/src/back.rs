@@ -6,12 +6,15 @@ use crate::docker::api::{Api, PATIENCE};
 use crate::docker::daemon;
 use crate::error::{Error, Result, blocking, failed};
 use crate::journal::Journal;
+use crate::plan::overlapping;
 use crate::switch::{self, LOOK};
 use crate::{Node, Reports, swarm};
 use futures_util::future::{join_all, try_join_all};
 use gantry_engine::{ContainerView, ErrorKind, RemoveOptions};
 use gantry_model::container::{ContainerStatus, NetworkMode};
 use gantry_model::error::chain;
+use gantry_model::network::Network;
+use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -19,12 +22,29 @@ use std::time::Instant;
 
 const SERVICE: &str = "com.docker.swarm.service.name";
 
+/// The networks that go, those that others are made from last. A network that was made after the switch goes if it has the name or
+/// the addresses of one of Docker's, as after `docker compose down` and `up`: its bridge would take Docker's packets.
+fn networks(node: &Node, journal: &Journal) -> Vec<Network> {
+    let goes = |network: &Network| {
+        let spec = &network.spec;
+        let is_new =
+            spec.scope != "swarm" && network.created.parse::<Timestamp>().is_ok_and(|at| at > journal.begun);
+        let is_in_the_way = journal.theirs.iter().any(|theirs| theirs.name == spec.name)
+            || overlapping(spec, journal.theirs.iter()).is_some();
+        journal.networks.contains(&network.id) || is_new && is_in_the_way
+    };
+    let mut networks: Vec<Network> = node.networks.list().into_iter().filter(goes).collect();
+    networks.sort_by_key(|network| network.spec.config_only);
+    networks
+}
+
 /// The containers that were taken over, or that use something which was.
 fn affected(node: &Node, journal: &Journal) -> Vec<ContainerView> {
+    let networks = networks(node, journal);
     let is_affected = |view: &ContainerView| {
         let cluster = journal.cluster.as_ref();
         let in_network = view.network.networks.iter().any(|(name, membership)| {
-            journal.networks.contains(&membership.network_id)
+            networks.iter().any(|network| network.id == membership.network_id)
                 || cluster.is_some_and(|made| made.networks.contains(name))
         });
         let is_task = service_of(view)
@@ -69,8 +89,8 @@ async fn services(node: &Node, journal: &Journal) -> BTreeSet<String> {
     names
 }
 
-/// Refuses if the way back would remove something that Docker does not have.
-pub async fn refuse_newcomers(node: &Node, journal: &Journal) -> Result<()> {
+/// What the way back removes although Docker does not have it.
+async fn newcomers(node: &Node, journal: &Journal) -> Vec<String> {
     let is_new = |view: &&ContainerView| {
         service_of(view).is_none() && !journal.containers.iter().any(|id| id == view.id.as_str())
     };
@@ -90,6 +110,12 @@ pub async fn refuse_newcomers(node: &Node, journal: &Journal) -> Result<()> {
     if journal.cluster.as_ref().is_some_and(|made| made.is_new) && node.cluster.info().nodes > 1 {
         new.push("the cluster with its other nodes".to_owned());
     }
+    new
+}
+
+/// Refuses if there are newcomers.
+pub async fn refuse_newcomers(node: &Node, journal: &Journal) -> Result<()> {
+    let new = newcomers(node, journal).await;
     if new.is_empty() {
         return Ok(());
     }
@@ -102,6 +128,10 @@ pub async fn refuse_newcomers(node: &Node, journal: &Journal) -> Result<()> {
 pub async fn run(node: &Arc<Node>, journal: Journal, reports: &Reports) -> Result<()> {
     reports.say("Going back to Docker.");
     Journal::turn_back(&node.folder)?;
+    let new = newcomers(node, &journal).await;
+    if !new.is_empty() {
+        reports.say(format!("Removing what came after the switch: {}.", new.join(", ")));
+    }
     swarm::remove_services(&node.cluster, &Vec::from_iter(services(node, &journal).await)).await?;
     remove_containers(node, &journal).await?;
     if let Some(made) = &journal.cluster {
@@ -182,10 +212,12 @@ async fn give_back_networks(node: &Arc<Node>, journal: &Journal, reports: &Repor
     }
     join_all(members.iter().map(|member| node.engine.containers.stop(&member.container_id, None, None)))
         .await;
-    let (node, ids, reports) = (Arc::clone(node), journal.networks.clone(), reports.clone());
+    let (node, networks, reports) = (Arc::clone(node), networks(node, journal), reports.clone());
     blocking(move || {
-        for id in ids.iter().rev().filter(|id| node.networks.inspect(id).is_ok()) {
-            node.networks.remove(id).map_err(failed(format!("give back network {id}")))?;
+        for network in networks {
+            node.networks
+                .remove(&network.id)
+                .map_err(failed(format!("give back network {}", network.spec.name)))?;
         }
         if let Some(Err(error)) = before.map(|subnets| node.networks.renumber_default(subnets)) {
             reports.say(format!("Gantry's default network keeps Docker's addresses: {}", chain(&error)));

@@ -290,7 +290,7 @@ fn measure_layer(upper: &Path) -> (u64, bool) {
         names.iter().any(|name| name == "trusted.overlay.redirect" || name == "trusted.overlay.metacopy")
     };
     (
-        found.iter().map(|one| one.stat.st_size.unsigned_abs()).sum(),
+        found.iter().map(|one| one.stat.st_size.min(one.stat.st_blocks * 512).unsigned_abs()).sum(),
         found.iter().any(|one| redirects(&one.path)),
     )
 }

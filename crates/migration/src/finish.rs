@@ -11,7 +11,7 @@ use gantry_engine::Gathered;
 use gantry_linux::mount::{Depth, Detached};
 use rustix::fs::{AtFlags, Stat, statat};
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The folders of Docker that hold images, layers, the build cache and networks.
 const STORES: [&str; 8] =
@@ -30,17 +30,18 @@ pub fn run(node: &Node, journal: Journal, reports: &Reports) -> Result<()> {
         files::remove(&root.join("swarm"))?;
     }
     unbind(&root)?;
-    let mut staying = Vec::new();
+    let (mut moved, mut staying) = (Vec::new(), Vec::new());
     for name in &journal.volumes {
         let content = journal.docker.volume(name);
         match node.engine.volumes.gather(name, &content).map_err(failed(format!("move volume {name}")))? {
-            Gathered::Here => files::remove(content.parent().unwrap_or(&content))?,
+            Gathered::Here => moved.push(content),
             Gathered::Elsewhere => staying.push(name.as_str()),
             Gathered::Unshared if files::list(&content)?.is_empty() => {}
             Gathered::Unshared => reports
                 .say(format!("Gantry no longer uses {}. It stays until you remove it.", content.display())),
         }
     }
+    remove_links(node, &moved, reports)?;
     if !staying.is_empty() {
         let (names, root) = (staying.join(", "), root.display());
         reports
@@ -65,6 +66,22 @@ pub fn run(node: &Node, journal: Journal, reports: &Reports) -> Result<()> {
     }
     journal.enter(Phase::Finished, &node.folder)?;
     reports.say("The migration is finished.");
+    Ok(())
+}
+
+/// Removes the links that stand in place of the moved volumes, unless somebody reaches a volume by its path.
+fn remove_links(node: &Node, links: &[PathBuf], reports: &Reports) -> Result<()> {
+    let bound = node.engine.bound_paths();
+    for link in links {
+        match link.canonicalize().ok().filter(|moved| bound.iter().any(|path| path.starts_with(moved))) {
+            Some(moved) => reports.say(format!(
+                "A container or a volume mounts {} by its path, so a link stays there. Change that to {} before you purge Docker.",
+                link.display(),
+                moved.display()
+            )),
+            None => files::remove(link.parent().unwrap_or(link))?,
+        }
+    }
     Ok(())
 }
 

@@ -19,6 +19,11 @@ const BRIDGE_LENGTH: usize = 15;
 /// What the user should know before the switch. Blocks.
 pub fn notes() -> Vec<String> {
     let mut notes = Vec::new();
+    // Addresses of the internet begin with 2 or 3.
+    let addresses = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
+    if addresses.lines().any(|line| line.starts_with(['2', '3'])) {
+        notes.push("This machine has IPv6. A published port answers by IPv6 only if its container has an IPv6 address, because Gantry has no proxy process.");
+    }
     let legacy = std::fs::read_to_string("/proc/net/ip_tables_names").unwrap_or_default();
     if legacy.lines().any(|table| table == FILTER) {
         notes.push("The host has rules of iptables-legacy, which Gantry can't change. If Docker's are among them, they cut containers off until the machine restarts or `iptables -P FORWARD ACCEPT` is run.");

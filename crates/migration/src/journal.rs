@@ -10,7 +10,7 @@ use crate::files;
 use crate::plan::Work;
 use gantry_api::migration::{Phase, Status};
 use gantry_model::container::ContainerStatus;
-use gantry_model::network::IpamConfig;
+use gantry_model::network::{IpamConfig, NetworkSpec};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -36,6 +36,8 @@ pub struct Journal {
     pub containers: Vec<String>,
     /// Ids.
     pub networks: Vec<String>,
+    /// All local networks of Docker, taken or not.
+    pub theirs: Vec<NetworkSpec>,
     pub volumes: Vec<String>,
     /// The folders of the host that Docker's containers write to.
     pub binds: Vec<PathBuf>,
@@ -108,6 +110,12 @@ impl Journal {
             ran: ran.collect(),
             containers,
             networks: work.networks.iter().map(|network| network.id.clone()).collect(),
+            theirs: docker
+                .networks
+                .iter()
+                .map(|network| network.spec.clone())
+                .filter(|spec| spec.scope != "swarm")
+                .collect(),
             volumes: work.volumes.iter().map(|volume| volume.name.clone()).collect(),
             binds,
             bridge: work.bridge.is_some().then_some(bridge),

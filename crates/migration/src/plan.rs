@@ -7,6 +7,7 @@ mod swarm;
 mod tests;
 
 pub use containers::Move;
+pub use networks::overlapping;
 pub use swarm::SwarmWork;
 
 use crate::Node;
@@ -209,7 +210,7 @@ impl Planner<'_> {
         let settings = docker.settings.iter().map(String::as_str).filter(|key| !OWN_SETTINGS.contains(key));
         let settings = settings.collect::<Vec<_>>().join(", ");
         if !settings.is_empty() {
-            self.note(format!("/etc/docker/daemon.json sets {settings}. Gantry follows its own file: copy what you need there first."));
+            self.note(format!("/etc/docker/daemon.json sets {settings}. Gantry does not read that file: what you need must stand in its own."));
         }
         if docker.has_tcp {
             self.note("Docker's API also listens on a port. Gantry's does so only if its own `hosts` say it, and only with TLS.");
@@ -248,7 +249,7 @@ impl Planner<'_> {
 
             let verdict = match volume {
                 _ if self.here.volumes.contains(&volume.name) => {
-                    Err("Gantry has a volume of this name".to_owned())
+                    Err("Gantry has a volume of this name: `gantry volume rm` removes that one".to_owned())
                 }
                 Volume { driver, .. } if driver != "local" => {
                     Err(format!("Gantry lacks its driver {driver}"))

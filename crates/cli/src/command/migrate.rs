@@ -70,10 +70,18 @@ enum Engine {
 
 /// Shows, begins or ends a migration.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let status: Option<Status> = match context.client.json_unversioned(Call::get(PATH)).await {
+        Err(error) if error.is_not_found() => {
+            return Err(Error::invalid(format!(
+                "the daemon at {} is no Gantry that can migrate: name Gantry's with -H",
+                context.client.host()
+            )));
+        }
+        answer => answer?,
+    };
     if arguments.engine.is_some() {
         return switch(&arguments, context).await;
     }
-    let status: Option<Status> = context.client.json_unversioned(Call::get(PATH)).await?;
     let is_open = status.as_ref().is_some_and(|status| status.phase == Phase::Switched);
     if arguments.back {
         let question = "Docker gets its containers back. Volumes keep their new data; what containers wrote elsewhere is lost.";

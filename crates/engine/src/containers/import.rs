@@ -1,15 +1,15 @@
 //! Importing a container that another engine has made: it keeps its id, its past, its files and its log.
 
+mod layer;
+
 use super::create::check;
 use super::endpoints::{self, memberships, place_links};
 use super::{Containers, mounts};
 use crate::config::EngineConfig;
 use crate::error::{Error, Result, io};
+use crate::log_driver;
 use crate::record::Record;
 use crate::request::{Created, ImportRequest};
-use crate::{log_driver, rootfs};
-use gantry_images::unpack::Whiteouts;
-use gantry_linux::root::Root;
 use gantry_model::container::{ContainerMount, ContainerStatus, MountSource};
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
@@ -58,7 +58,7 @@ impl Containers {
         self.directory.take_name(&record.name, id.as_str())?;
         let fill = move |record: &mut Record| {
             if let Some(upper) = upper {
-                copy_layer(&upper, &record.rootfs.upper)?;
+                layer::copy(&upper, &record.rootfs.upper)?;
             }
             write_log(&this.context.log_path(&record.id), log)
         };
@@ -108,12 +108,6 @@ fn name_volumes(mounts: &mut [ContainerMount], had: &BTreeMap<String, String>) {
             *no_copy = true;
         }
     }
-}
-
-/// Copies a writable layer, with overlayfs's marks for what was removed. Blocks.
-fn copy_layer(from: &Path, to: &Path) -> Result<()> {
-    rootfs::copy_tree(Root::open(from)?, Root::open(to)?, Whiteouts::Overlay)
-        .map_err(io("copy the files of", from))
 }
 
 /// Blocks.

@@ -45,17 +45,23 @@ impl Volumes {
     /// its place. Can be repeated. Blocks.
     pub fn gather(&self, name: &str, content: &Path) -> Result<Gathered> {
         let own = self.driver(LOCAL)?.path(name);
-        if content.read_link().is_ok_and(|target| target == content) {
-            return Ok(Gathered::Here);
+        let leads = |link: &Path, to: &Path| link.read_link().is_ok_and(|target| target == to);
+        if leads(&own, content) {
+            match renameat_with(CWD, content, CWD, &own, RenameFlags::EXCHANGE) {
+                Ok(()) => {}
+                // The content is a mount of its own, or its file system can't exchange names.
+                Err(Errno::XDEV | Errno::BUSY | Errno::INVAL) => return Ok(Gathered::Elsewhere),
+                Err(errno) => return Err(io("move", content)(errno.into())),
+            }
         }
-        if !own.read_link().is_ok_and(|target| target == content) {
-            return Ok(Gathered::Unshared);
+        // After the exchange, the link leads to itself.
+        if leads(content, content) {
+            let draft = content.with_extension("link");
+            let _left = std::fs::remove_file(&draft);
+            let replaced =
+                std::os::unix::fs::symlink(&own, &draft).and_then(|()| std::fs::rename(&draft, content));
+            replaced.map_err(io("make the link", content))?;
         }
-        match renameat_with(CWD, content, CWD, &own, RenameFlags::EXCHANGE) {
-            Ok(()) => Ok(Gathered::Here),
-            // The content is a mount of its own, or its file system can't exchange names.
-            Err(Errno::XDEV | Errno::BUSY | Errno::INVAL) => Ok(Gathered::Elsewhere),
-            Err(errno) => Err(io("move", content)(errno.into())),
-        }
+        Ok(if leads(content, &own) { Gathered::Here } else { Gathered::Unshared })
     }
 }

@@ -266,7 +266,12 @@ impl Process {
         let cgroups = std::fs::read_to_string(format!("/proc/{}/cgroup", self.pid)).ok()?;
         let mut units =
             cgroups.lines().filter_map(|line| line.rsplit('/').find(|part| part.ends_with(".service")));
-        units.find(|unit| property(unit, "MainPID") == [self.pid.to_string()]).map(str::to_owned)
+        // A transient unit is gone once it is stopped.
+        units
+            .find(|unit| {
+                property(unit, "MainPID") == [self.pid.to_string()] && property(unit, "Transient") != ["yes"]
+            })
+            .map(str::to_owned)
     }
 
     fn start(&self) -> std::io::Result<std::process::Child> {

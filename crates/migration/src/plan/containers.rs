@@ -173,7 +173,10 @@ impl<'p> Planner<'p> {
 
     fn check_container(&self, container: &Container) -> Result<(), String> {
         let hindrances = [
-            (self.here.containers.contains(container.name()), "Gantry has a container of this name"),
+            (
+                self.here.containers.contains(container.name()),
+                "Gantry has a container of this name: `gantry container rm` removes that one",
+            ),
             (self.here.containers.contains(&container.id), "Gantry has a container with its id"),
             (
                 matches!(container.state.status, ContainerStatus::Dead | ContainerStatus::Removing),
@@ -251,7 +254,11 @@ impl<'p> Planner<'p> {
             ));
         }
         let mut binds = container.mounts.iter().filter(|mount| mount.r#type == "bind");
-        if let Some(bind) = binds.find(|bind| Path::new(&bind.source).starts_with(&self.docker.folder.root)) {
+        if let Some(bind) = binds.find(|bind| {
+            Path::new(&bind.source)
+                .strip_prefix(&self.docker.folder.root)
+                .is_ok_and(|rest| !rest.starts_with("volumes"))
+        }) {
             notes.push(format!(
                 "it mounts {}, which is Docker's: that gets no new data, and --finish removes it",
                 bind.source
@@ -285,6 +292,18 @@ impl<'p> Planner<'p> {
             let asked =
                 EndpointSettings { mac_address: endpoint.desired_mac_address.clone(), ..given.clone() };
             request.networks.insert(name, config::endpoint(asked).map_err(|error| chain(&error))?);
+        }
+        // Among networks of the same priority, Docker takes the default route from one with IPv6. Gantry takes the first.
+        let spec_of = |name: &String| {
+            self.docker.networks.iter().map(|network| &network.spec).find(|spec| spec.name == *name)
+        };
+        let ways: Vec<_> =
+            request.networks.keys().filter_map(spec_of).filter(|spec| !spec.internal).collect();
+        if request.networks.values().all(|endpoint| endpoint.priority == 0)
+            && let Some(at @ 1..) = ways.iter().position(|spec| spec.families().len() == 2)
+            && let Some(endpoint) = request.networks.get_mut(&ways[at].name)
+        {
+            endpoint.priority = 1;
         }
         // It may have been disconnected from the network that it was made with.
         let first = request.networks.get_key_value(&first).or(request.networks.first_key_value());

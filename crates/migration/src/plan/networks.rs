@@ -19,7 +19,7 @@ fn subnets(spec: &NetworkSpec) -> impl Iterator<Item = Subnet> {
 }
 
 /// The first of these networks that has addresses in common with another.
-pub(super) fn overlapping<'n>(
+pub fn overlapping<'n>(
     spec: &NetworkSpec,
     mut others: impl Iterator<Item = &'n NetworkSpec>,
 ) -> Option<&'n str> {
@@ -109,7 +109,7 @@ impl Planner<'_> {
 
     fn check_network(&self, spec: &NetworkSpec) -> Result<(), String> {
         if self.here.networks.iter().any(|network| network.spec.name == spec.name) {
-            return Err("Gantry has a network of this name".to_owned());
+            return Err("Gantry has a network of this name: `gantry network rm` removes that one".to_owned());
         }
         let stays = |other: &&NetworkSpec| other.name != NetworkMode::BRIDGE || self.work.bridge.is_none();
         if let Some(other) =

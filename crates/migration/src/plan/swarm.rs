@@ -94,7 +94,9 @@ impl Planner<'_> {
             let is_named = state.network_named(&spec.name).is_some()
                 || self.here.networks.iter().any(|own| own.spec.name == spec.name);
             let verdict = match overlapping(&spec, state.networks().iter().map(|own| &own.network.spec)) {
-                _ if is_named => Err("Gantry has a network of this name".to_owned()),
+                _ if is_named => {
+                    Err("Gantry has a network of this name: `gantry network rm` removes that one".to_owned())
+                }
                 _ if spec.options.contains_key("encrypted") => {
                     Err("Gantry can't encrypt networks yet".to_owned())
                 }
@@ -113,7 +115,7 @@ impl Planner<'_> {
             let verdict = if is_free {
                 Ok("copied".to_owned())
             } else {
-                Err("Gantry has a config of this name".to_owned())
+                Err("Gantry has a config of this name: `gantry config rm` removes that one".to_owned())
             };
             if self.list(Kind::Config, &spec.name, None, verdict) {
                 work.configs.push(spec.clone());
@@ -122,7 +124,7 @@ impl Planner<'_> {
         for spec in cluster.secrets.iter().map(|secret| &secret.spec) {
             let verdict = match &spec.driver {
                 _ if state.secrets().iter().any(|own| own.spec.name == spec.name) => {
-                    Err("Gantry has a secret of this name".to_owned())
+                    Err("Gantry has a secret of this name: `gantry secret rm` removes that one".to_owned())
                 }
                 Some(driver) if !driver.name.is_empty() => {
                     Err(format!("Gantry lacks its driver {}", driver.name))
@@ -194,7 +196,7 @@ impl Planner<'_> {
         let lacks = |kind: &str, name: &str| Err(format!("its {kind} {name} is not taken over"));
         let has = |all: &[DataSpec], name: &str| all.iter().any(|spec| spec.name == name);
         if state.service_named(&spec.name).is_some() {
-            return Err("Gantry has a service of this name".to_owned());
+            return Err("Gantry has a service of this name: `gantry service rm` removes that one".to_owned());
         }
         if spec.mode.is_job() {
             return Err("it is a job, which would run again".to_owned());
