@@ -276,7 +276,7 @@ RUN false
       platforms: [linux/amd64]
       provenance: false
       sbom: false
-      cache_from: [built:0]
+      cache_from: ['localhost:1/built:0']
 secrets: {token: {file: token}}
 ");
     let made = bench.exec("a", &["cat", "/made"]);
