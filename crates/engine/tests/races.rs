@@ -11,6 +11,28 @@ use gantry_network::Attachment;
 use harness::{Node, command, no_network, on_node, sh};
 
 #[test]
+fn a_container_that_is_renamed_while_it_is_removed_leaves_no_name_behind() {
+    on_node(|node| async move {
+        for _ in 0..20 {
+            let id = node.create("leaving", sh("true"), no_network()).await;
+            let containers = &node.engine.containers;
+            let rename = async {
+                while containers.get(&id).is_ok_and(|view| view.state.status.as_str() != "removing") {
+                    tokio::task::yield_now().await;
+                }
+                containers.rename(&id, "wanted").await
+            };
+            let (removed, renamed) = tokio::join!(containers.remove(&id, RemoveOptions::default()), rename);
+            removed.unwrap();
+            assert_eq!(renamed.unwrap_err().kind(), ErrorKind::NotFound);
+            let next = node.create("wanted", sh("true"), no_network()).await;
+            containers.remove(&next, RemoveOptions::default()).await.unwrap();
+        }
+        node
+    });
+}
+
+#[test]
 fn a_volume_is_not_removed_from_under_a_container_that_is_being_made() {
     on_node(|node| async move {
         for round in 0..25 {

@@ -55,7 +55,7 @@ const OTHERS: Duration = Duration::from_secs(3);
 /// How often that is looked at.
 const LOOK: Duration = Duration::from_millis(15);
 /// So many times another task may take the container's name at the same moment.
-const TRIES: usize = 5;
+const TRIES: u32 = 7;
 
 const STOPPED: &str = "the container was stopped by somebody else than the managers";
 
@@ -424,7 +424,11 @@ impl Controller {
                 engine.containers.create(request).await
             };
             match tokio::spawn(create).await.map_err(|error| TaskError::of(&error))? {
-                Err(gantry_engine::Error::NameInUse { .. }) if tries < TRIES => tries += 1,
+                Err(gantry_engine::Error::NameInUse { .. }) if tries < TRIES => {
+                    // A container that is being renamed keeps its old name until the disk has the new one.
+                    tokio::time::sleep(LOOK * (1 << tries)).await;
+                    tries += 1;
+                }
                 created => break created.map_err(failed)?,
             }
         };

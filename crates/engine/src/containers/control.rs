@@ -323,6 +323,10 @@ impl Containers {
         }
         let name = check_name(name).map_err(|error| parameter(error.to_string()))?.to_owned();
         let _operation = container.operation.lock().await;
+        // Nobody would free the name of a container that was removed meanwhile.
+        if container.life.borrow().removed {
+            return Err(Error::NoSuchContainer(reference.to_owned()));
+        }
         let old = container.name();
         if old == name {
             return Err(parameter("Renaming a container with the same name as its current name"));
