@@ -33,6 +33,22 @@ fn a_container_that_is_renamed_while_it_is_removed_leaves_no_name_behind() {
 }
 
 #[test]
+fn a_rename_that_is_given_up_frees_the_old_name_all_the_same() {
+    on_node(|node| async move {
+        let id = node.create("old", sh("true"), no_network()).await;
+        let containers = &node.engine.containers;
+        // It is begun, and dropped as soon as it waits.
+        let _unfinished = futures_util::FutureExt::now_or_never(containers.rename(&id, "new"));
+        while containers.get(&id).unwrap().name != "new" {
+            tokio::task::yield_now().await;
+        }
+        containers.remove(&id, RemoveOptions::default()).await.unwrap();
+        node.create("old", sh("true"), no_network()).await;
+        node
+    });
+}
+
+#[test]
 fn a_volume_is_not_removed_from_under_a_container_that_is_being_made() {
     on_node(|node| async move {
         for round in 0..25 {

@@ -317,7 +317,15 @@ impl Containers {
 
     /// Gives a container another name.
     pub async fn rename(&self, reference: &str, name: &str) -> Result<()> {
-        let container = self.directory.find(reference)?;
+        let name = name.to_owned();
+        // A caller that gives up in the middle must not leave both names taken.
+        self.whole(reference, |this: Self, container: Arc<Container>| async move {
+            this.rename_whole(&container, &name).await
+        })
+        .await
+    }
+
+    async fn rename_whole(&self, container: &Arc<Container>, name: &str) -> Result<()> {
         if name.trim_start_matches('/').is_empty() {
             return Err(parameter("Neither old nor new names may be empty"));
         }
@@ -325,7 +333,7 @@ impl Containers {
         let _operation = container.operation.lock().await;
         // Nobody would free the name of a container that was removed meanwhile.
         if container.life.borrow().removed {
-            return Err(Error::NoSuchContainer(reference.to_owned()));
+            return Err(Error::NoSuchContainer(container.id.to_string()));
         }
         let old = container.name();
         if old == name {
@@ -334,16 +342,16 @@ impl Containers {
         self.directory.take_name(&name, container.id.as_str())?;
         container.record().name.clone_from(&name);
         container.record().is_unnamed = false;
-        if let Err(error) = self.directory.save(&container).await {
+        if let Err(error) = self.directory.save(container).await {
             container.record().name = old;
             self.directory.free_name(&name);
             return Err(error);
         }
         self.directory.free_name(&old);
         self.departed().remember(&old, &container.record().addresses);
-        self.rename_in_networks(&container).await;
-        self.directory.save_soon(&container);
-        self.directory.event(&container, "rename", &[("oldName", format!("/{old}"))]);
+        self.rename_in_networks(container).await;
+        self.directory.save_soon(container);
+        self.directory.event(container, "rename", &[("oldName", format!("/{old}"))]);
         Ok(())
     }
 
