@@ -280,6 +280,9 @@ impl Dispatcher for DispatcherService {
         request: Request<SessionRequest>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let (subject, _) = self.admit(&request)?;
+        // A new leader may not have applied the last tasks that the old one gave out. A node that is told an assignment without them
+        // removes them, and then runs them a second time.
+        self.manager.store.confirm().await.map_err(status)?;
         self.manager.node_arrived(&subject, request.get_ref()).await?;
         let session =
             crate::identity::random::<17>().map_err(|e| status(Error::trouble("open a session", &e)))?;
