@@ -341,9 +341,10 @@ impl Containers {
         }
         self.directory.take_name(&name, container.id.as_str())?;
         container.record().name.clone_from(&name);
-        container.record().is_unnamed = false;
+        let was_unnamed = std::mem::take(&mut container.record().is_unnamed);
         if let Err(error) = self.directory.save(container).await {
             container.record().name = old;
+            container.record().is_unnamed = was_unnamed;
             self.directory.free_name(&name);
             return Err(error);
         }
