@@ -1,0 +1,81 @@
+//! Where a plug-in listens, and the connection to it.
+
+use gantry_linux::root::{Links, Root};
+use rustix::fs::{FileType, Mode, OFlags};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{fmt, io};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+
+/// Where a plug-in listens.
+#[derive(Debug, Clone)]
+pub(crate) enum Address {
+    /// A socket of the host.
+    Unix(PathBuf),
+    /// A socket beneath a folder that a managed plug-in writes, as this user.
+    Beneath { folder: PathBuf, socket: PathBuf, user: u32 },
+    /// `HOST:PORT`, with or without TLS.
+    Tcp { authority: String, tls: Option<Arc<rustls::ClientConfig>> },
+}
+
+/// A connection of any kind.
+pub(crate) trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<C: AsyncRead + AsyncWrite + Send + Unpin> Connection for C {}
+
+impl Address {
+    pub async fn connect(&self) -> io::Result<Box<dyn Connection>> {
+        match self {
+            Address::Unix(path) => {
+                let socket = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+                connect_checked(socket, None).await
+            }
+            Address::Beneath { folder, socket, user } => {
+                let opened = Root::open(folder).and_then(|root| root.open_path(socket, Links::Follow));
+                let opened = opened.map_err(|error| io::Error::from(error.kind()))?;
+                connect_checked(opened, Some(*user)).await
+            }
+            Address::Tcp { authority, tls } => {
+                let stream = TcpStream::connect(authority).await?;
+                stream.set_nodelay(true)?;
+                let Some(tls) = tls else { return Ok(Box::new(stream)) };
+                let host = authority.rsplit_once(':').map_or("", |(host, _)| host.trim_matches(['[', ']']));
+                let name = host.to_owned().try_into().map_err(io::Error::other)?;
+                Ok(Box::new(tokio_rustls::TlsConnector::from(Arc::clone(tls)).connect(name, stream).await?))
+            }
+        }
+    }
+}
+
+/// Connects by the descriptor, so the socket cannot be exchanged after its owner was checked. The length of its path does not
+/// matter either.
+async fn connect_checked(socket: OwnedFd, user: Option<u32>) -> io::Result<Box<dyn Connection>> {
+    let stat = rustix::fs::fstat(&socket)?;
+    if FileType::from_raw_mode(stat.st_mode) != FileType::Socket {
+        return Err(io::Error::other("it is no socket"));
+    }
+    if user != Some(stat.st_uid) {
+        check_owner(stat.st_uid)?;
+    }
+    Ok(Box::new(UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await?))
+}
+
+/// A plug-in decides what containers get of the host. So only those may provide one who can do anything anyway.
+pub(crate) fn check_owner(owner: u32) -> io::Result<()> {
+    if owner == 0 || owner == rustix::process::geteuid().as_raw() {
+        return Ok(());
+    }
+    let why = format!("it belongs to user {owner}, who is neither root nor the daemon's user");
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Address::Unix(path) => path.display().fmt(f),
+            Address::Beneath { folder, socket, .. } => folder.join(socket).display().fmt(f),
+            Address::Tcp { authority, .. } => authority.fmt(f),
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! One plug-in, and the calls to it: `POST /Kind.Method` with JSON both ways.
+
+use crate::address::{Address, Connection};
+use crate::error::{Error, Failure, Result};
+use crate::kind::Kind;
+use bytes::Bytes;
+use gantry_model::json;
+use http::{Request, StatusCode, header};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio_util::task::AbortOnDropHandle;
+
+/// The first call to a plug-in that was found in a folder.
+pub(crate) const ACTIVATE: &str = "Plugin.Activate";
+const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
+/// Enough for a list of 50 000 volumes.
+const LONGEST_ANSWER: usize = 8 << 20;
+/// So many characters of a plug-in's words go into an error.
+const LONGEST_REASON: usize = 1000;
+/// How long a call waits for a managed plug-in that is being started again.
+const RESTART: Duration = Duration::from_secs(10);
+
+/// A plug-in that can be called. Cloning is cheap.
+#[derive(Debug, Clone)]
+pub struct Plugin {
+    name: Arc<str>,
+    address: Arc<Address>,
+    managed: Option<Arc<Managed>>,
+    patience: Duration,
+}
+
+/// A plug-in that the engine runs, as far as its callers need to know it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Managed {
+    /// Its name, with the tag.
+    pub name: String,
+    /// What it does.
+    pub kinds: Vec<Kind>,
+    /// The folder of the host that is its `/run/docker`.
+    pub shared: PathBuf,
+    /// The name of its socket in `/run/docker/plugins`.
+    pub socket: String,
+    /// Its user.
+    pub user: u32,
+    /// Its root file system on the host.
+    pub rootfs: PathBuf,
+    /// The folder whose mounts reach the host: its path inside, and on the host.
+    pub propagated: Option<(PathBuf, PathBuf)>,
+    /// Its first process; `None` while it is disabled.
+    pub pid: Option<i32>,
+}
+
+/// A path of a plug-in, on the host. A managed plug-in writes everything beneath `root`, so `inside` must be resolved
+/// beneath it ([`gantry_linux::root::Root`]).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    /// A folder of the host.
+    pub root: PathBuf,
+    /// The rest of the path, relative.
+    pub inside: PathBuf,
+}
+
+/// An answer of which nothing is needed but its success.
+#[derive(Debug, Default, Deserialize)]
+pub struct Nothing {}
+
+/// Volumes and networks say `Err`, and address pools say `Error`.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Complaint {
+    err: String,
+    error: String,
+}
+
+impl Managed {
+    /// The path inside of the folder [`Managed::shared`].
+    pub const SHARED: &str = "/run/docker";
+}
+
+impl Plugin {
+    pub(crate) fn found(name: &str, address: Address, patience: Duration) -> Self {
+        Self { name: name.into(), address: Arc::new(address), managed: None, patience }
+    }
+
+    /// The plug-in that listens there.
+    pub fn managed(managed: Managed, patience: Duration) -> Self {
+        let socket = Path::new("plugins").join(&managed.socket);
+        let address = Address::Beneath { folder: managed.shared.clone(), socket, user: managed.user };
+        let name = managed.name.as_str().into();
+        Self { name, address: Arc::new(address), managed: Some(Arc::new(managed)), patience }
+    }
+
+    /// Its name. That of a managed plug-in has a tag.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// What the engine knows of it, if the engine runs it.
+    pub fn as_managed(&self) -> Option<&Managed> {
+        self.managed.as_deref()
+    }
+
+    /// The same plug-in, for calls that wait at most so long.
+    pub fn within(&self, patience: Duration) -> Self {
+        Self { patience: self.patience.min(patience), ..self.clone() }
+    }
+
+    /// Where an absolute path of the plug-in is on the host.
+    pub fn place(&self, path: &Path) -> Place {
+        let mounts = self.managed.iter().flat_map(|managed| {
+            let propagated = managed.propagated.as_ref().map(|(inside, host)| (inside.as_path(), host));
+            let others = [(Path::new(Managed::SHARED), &managed.shared), (Path::new("/"), &managed.rootfs)];
+            propagated.into_iter().chain(others)
+        });
+        let mut places = mounts.filter_map(|(inside, host)| Some((host, path.strip_prefix(inside).ok()?)));
+        match places.next() {
+            Some((root, inside)) => Place { root: root.clone(), inside: inside.to_owned() },
+            None => Place { root: "/".into(), inside: path.strip_prefix("/").unwrap_or(path).to_owned() },
+        }
+    }
+
+    /// Whether it takes connections now.
+    pub async fn listens(&self) -> bool {
+        self.address.connect().await.is_ok()
+    }
+
+    /// Makes a call, such as `VolumeDriver.Mount`. The answer is read as Go reads it: keys count in any case.
+    pub async fn call<A: DeserializeOwned>(&self, method: &str, request: &impl Serialize) -> Result<A> {
+        let request = serde_json::to_vec(request).map_err(|error| self.invalid(method, error))?;
+        let answer = async { read(self.exchange(method, request).await?) };
+        answer.await.map_err(|source| self.failed(method, source))
+    }
+
+    /// The error for an answer that cannot be true.
+    pub fn invalid(&self, method: &str, why: impl ToString) -> Error {
+        self.failed(method, Failure::Invalid(shortened(&why.to_string())))
+    }
+
+    fn failed(&self, method: &str, source: Failure) -> Error {
+        Error::Call { plugin: self.name.to_string(), method: method.to_owned(), source }
+    }
+
+    async fn exchange(&self, method: &str, body: Vec<u8>) -> Result<(StatusCode, Bytes), Failure> {
+        let began = Instant::now();
+        let connected = tokio::time::timeout(self.patience, self.connect()).await;
+        let connection = connected.unwrap_or_else(|late| Err(late.into()));
+        let connection = connection
+            .map_err(|source| Failure::Unreachable { address: self.address.to_string(), source })?;
+        let left = self.patience.saturating_sub(began.elapsed());
+        let answer = tokio::time::timeout(left, post(connection, method, body)).await;
+        answer.map_err(|_| Failure::Silent(self.patience))?
+    }
+
+    async fn connect(&self) -> std::io::Result<Box<dyn Connection>> {
+        use std::io::ErrorKind::{ConnectionRefused, NotFound};
+        let end = Instant::now() + RESTART.min(self.patience / 2);
+        loop {
+            match self.address.connect().await {
+                Err(error)
+                    if self.managed.is_some() && matches!(error.kind(), ConnectionRefused | NotFound) =>
+                {
+                    if Instant::now() > end {
+                        return Err(error);
+                    }
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+                other => return other,
+            }
+        }
+    }
+}
+
+async fn post(
+    connection: Box<dyn Connection>,
+    method: &str,
+    body: Vec<u8>,
+) -> Result<(StatusCode, Bytes), Failure> {
+    let broken = |error: hyper::Error| Failure::Broken(error.into());
+    let mut builder = hyper::client::conn::http1::Builder::new();
+    // Plug-ins with servers of their own are tested with Go's spelling only.
+    builder.title_case_headers(true);
+    let (mut sender, driver) = builder.handshake(TokioIo::new(connection)).await.map_err(broken)?;
+    let _driver = AbortOnDropHandle::new(tokio::spawn(driver));
+    let request = Request::post(format!("/{method}"))
+        .header(header::HOST, "plugin.moby.localhost")
+        .header(header::ACCEPT, MEDIA_TYPE)
+        .header(header::CONTENT_TYPE, MEDIA_TYPE)
+        .body(Full::new(Bytes::from(body)))
+        .map_err(|error| Failure::Broken(error.into()))?;
+    let (head, body) = sender.send_request(request).await.map_err(broken)?.into_parts();
+    match Limited::new(body, LONGEST_ANSWER).collect().await {
+        Ok(body) => Ok((head.status, body.to_bytes())),
+        Err(error) if error.is::<LengthLimitError>() => Err(Failure::TooLong(LONGEST_ANSWER)),
+        Err(error) => Err(Failure::Broken(error)),
+    }
+}
+
+fn read<A: DeserializeOwned>((status, body): (StatusCode, Bytes)) -> Result<A, Failure> {
+    let text: &[u8] = if body.trim_ascii().is_empty() { b"{}" } else { &body };
+    let complaint = json::from_slice::<Complaint>(text).unwrap_or_default();
+    if let Some(reason) = [complaint.err, complaint.error].iter().find(|reason| !reason.is_empty()) {
+        return Err(Failure::Refused(shortened(reason)));
+    }
+    match status {
+        StatusCode::OK => {
+            json::from_slice(text).map_err(|error| Failure::Invalid(shortened(&error.to_string())))
+        }
+        StatusCode::NOT_FOUND | StatusCode::NOT_IMPLEMENTED => Err(Failure::Unknown),
+        _ => Err(Failure::Refused(shortened(&format!("status {status} {}", String::from_utf8_lossy(&body))))),
+    }
+}
+
+/// A plug-in's words as one line, for a terminal or a log.
+fn shortened(words: &str) -> String {
+    let mut rest = words.trim().chars().map(|letter| if letter.is_control() { ' ' } else { letter });
+    let mut line: String = rest.by_ref().take(LONGEST_REASON).collect();
+    line.extend(rest.next().map(|_| '…'));
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answer(status: u16, body: &str) -> String {
+        let status = StatusCode::from_u16(status).unwrap();
+        let read = read::<Nothing>((status, Bytes::from(body.to_owned())));
+        read.map_or_else(|failure| failure.to_string(), |_| "ok".to_owned())
+    }
+
+    #[test]
+    fn a_refusal_is_known_in_each_of_its_forms() {
+        for success in ["", "{}", "null", r#"{"Err":""}"#, r#"{"Err":null,"More":1}"#] {
+            assert_eq!(answer(200, success), "ok", "{success}");
+        }
+        assert_eq!(answer(200, r#"{"err":"full"}"#), "full");
+        assert_eq!(answer(500, r#"{"Error":"no\npool"}"#), "no pool");
+        assert_eq!(answer(404, r#"{"Err":"no such volume"}"#), "no such volume");
+        assert_eq!(answer(404, "404 page not found"), "it does not know this call");
+        assert_eq!(answer(502, "boom"), "status 502 Bad Gateway boom");
+        assert!(answer(200, "<html>").starts_with("invalid answer"));
+        assert_eq!(answer(500, &"x".repeat(5000)).chars().count(), LONGEST_REASON + 1);
+    }
+
+    #[test]
+    fn a_path_of_a_managed_plugin_lies_beneath_one_of_its_folders() {
+        let managed = Managed {
+            name: "p:latest".into(),
+            kinds: Vec::new(),
+            shared: "/shared".into(),
+            socket: "p.sock".into(),
+            user: 0,
+            rootfs: "/rootfs".into(),
+            propagated: Some(("/mnt/volumes".into(), "/propagated".into())),
+            pid: None,
+        };
+        let plugin = Plugin::managed(managed, Duration::ZERO);
+        for (path, root, inside) in [
+            ("/mnt/volumes/a", "/propagated", "a"),
+            ("/mnt/volumes2", "/rootfs", "mnt/volumes2"),
+            ("/run/docker/logging/x", "/shared", "logging/x"),
+        ] {
+            assert_eq!(plugin.place(Path::new(path)), Place { root: root.into(), inside: inside.into() });
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Plug-ins that somebody else runs. In one of the folders they have a socket (`NAME.sock`), or a specification file with
+//! their address (`NAME.spec`, `NAME.json`). Each may also lie in a folder `NAME`.
+
+use crate::address::{Address, check_owner};
+use crate::error::{Error, Result};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use std::fs::{File, Metadata};
+use std::io::{self, Read};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+const EXTENSIONS: [&str; 3] = ["sock", "spec", "json"];
+const LONGEST_FILE: u64 = 64 << 10;
+
+/// The file of a plug-in. It differs once the file was replaced or changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Sighting {
+    path: PathBuf,
+    inode: u64,
+    changed: (i64, i64),
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Specification {
+    addr: String,
+    #[serde(rename = "TLSConfig")]
+    tls: Option<Tls>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Tls {
+    insecure_skip_verify: bool,
+    #[serde(rename = "CAFile")]
+    ca_file: String,
+    cert_file: String,
+    key_file: String,
+}
+
+/// Looks for the file of a plug-in. Sockets count before specifications.
+pub(crate) fn look(folders: &[PathBuf], name: &str) -> Option<Sighting> {
+    if name.is_empty() || name.starts_with('.') || name.contains('/') {
+        return None;
+    }
+    let fits = |extension: &str, file: &Metadata| match extension {
+        "sock" => file.file_type().is_socket(),
+        _ => file.is_file(),
+    };
+    EXTENSIONS.into_iter().find_map(|extension| {
+        let file = format!("{name}.{extension}");
+        let mut paths = folders.iter().flat_map(|folder| [folder.join(&file), folder.join(name).join(&file)]);
+        paths.find_map(|path| {
+            let file = path.metadata().ok().filter(|file| fits(extension, file))?;
+            Some(Sighting { path, inode: file.ino(), changed: (file.ctime(), file.ctime_nsec()) })
+        })
+    })
+}
+
+/// The names of all plug-ins in the folders.
+pub(crate) fn names(folders: &[PathBuf]) -> BTreeSet<String> {
+    let entries = folders.iter().filter_map(|folder| folder.read_dir().ok()).flatten().flatten();
+    let name = |entry: std::fs::DirEntry| {
+        let file = entry.file_name().into_string().ok()?;
+        let stem = file.rsplit_once('.').filter(|(_, extension)| EXTENSIONS.contains(extension));
+        Some(stem.map_or(file.as_str(), |(stem, _)| stem).to_owned())
+    };
+    entries.filter_map(name).filter(|name| look(folders, name).is_some()).collect()
+}
+
+impl Sighting {
+    /// Where the plug-in listens.
+    pub fn address(&self, name: &str) -> Result<Address> {
+        if self.path.extension().is_some_and(|extension| extension == "sock") {
+            return Ok(Address::Unix(self.path.clone()));
+        }
+        read(&self.path).map_err(|source| Error::Specification {
+            plugin: name.to_owned(),
+            path: self.path.clone(),
+            source,
+        })
+    }
+}
+
+fn read(path: &Path) -> io::Result<Address> {
+    let file = File::open(path)?;
+    let metadata = file.metadata()?;
+    check_owner(metadata.uid())?;
+    if metadata.mode() & 0o002 != 0 {
+        return Err(io::Error::other("everybody may write it"));
+    }
+    let mut text = String::new();
+    file.take(LONGEST_FILE).read_to_string(&mut text)?;
+    let Specification { addr, tls } = match path.extension().is_some_and(|extension| extension == "json") {
+        true => gantry_model::json::from_slice(text.as_bytes()).map_err(io::Error::other)?,
+        false => Specification { addr: text, tls: None },
+    };
+    let tcp = |rest: &str, tls: Option<Tls>, port: u16| {
+        let host = rest.trim_end_matches('/');
+        let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let authority = if has_port { host.to_owned() } else { format!("{host}:{port}") };
+        Ok(Address::Tcp { authority, tls: tls.as_ref().map(Tls::config).transpose()? })
+    };
+    match addr.trim().split_once("://") {
+        Some(("unix", path)) => Ok(Address::Unix(path.into())),
+        Some(("tcp", rest)) => tcp(rest, tls, 80),
+        Some(("http", rest)) => tcp(rest, None, 80),
+        Some(("https", rest)) => tcp(rest, Some(tls.unwrap_or_default()), 443),
+        _ => Err(io::Error::other("the address must begin with unix://, tcp://, http:// or https://")),
+    }
+}
+
+impl Tls {
+    fn config(&self) -> io::Result<Arc<rustls::ClientConfig>> {
+        if self.insecure_skip_verify && self.ca_file.is_empty() {
+            return Err(io::Error::other(
+                "InsecureSkipVerify is refused: name the plugin's authority in CAFile",
+            ));
+        }
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add_parsable_certificates(match self.ca_file.as_str() {
+            "" => rustls_native_certs::load_native_certs().certs,
+            path => certificates(path)?,
+        });
+        let builder =
+            rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+        let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+        let builder = builder.with_root_certificates(roots);
+        if self.cert_file.is_empty() {
+            return Ok(Arc::new(builder.with_no_client_auth()));
+        }
+        let key = PrivateKeyDer::from_pem_file(&self.key_file).map_err(unreadable(&self.key_file))?;
+        let config = builder.with_client_auth_cert(certificates(&self.cert_file)?, key);
+        config.map(Arc::new).map_err(io::Error::other)
+    }
+}
+
+fn certificates(path: &str) -> io::Result<Vec<CertificateDer<'static>>> {
+    CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(unreadable(path))
+}
+
+fn unreadable(path: &str) -> impl FnOnce(rustls::pki_types::pem::Error) -> io::Error {
+    move |error| io::Error::other(format!("read {path}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn sockets_and_specifications_are_found_and_nothing_else() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        std::fs::create_dir(at("deep")).unwrap();
+        let _socket = std::os::unix::net::UnixListener::bind(at("deep/deep.sock")).unwrap();
+        for (name, text) in [
+            ("a.b.spec", "tcp://localhost:9\n"),
+            ("c.json", r#"{"name":"c","addr":"unix:///c"}"#),
+            ("open.spec", "unix:///open"),
+            ("odd.spec", "ftp://x"),
+            ("plain.sock", ""),
+            ("notes.txt", ""),
+        ] {
+            std::fs::write(at(name), text).unwrap();
+        }
+        std::fs::set_permissions(at("open.spec"), PermissionsExt::from_mode(0o666)).unwrap();
+        let folders = [folder.path().to_owned()];
+        assert_eq!(Vec::from_iter(names(&folders)), ["a.b", "c", "deep", "odd", "open"]);
+        let address = |name: &str| match look(&folders, name).unwrap().address(name) {
+            Ok(address) => address.to_string(),
+            Err(error) => gantry_model::error::chain(&error),
+        };
+        assert_eq!([address("a.b"), address("c")], ["localhost:9", "/c"]);
+        assert!(address("open").ends_with("open.spec: everybody may write it"));
+        assert!(address("odd").contains("must begin with unix://"));
+        assert_eq!(look(&folders, "deep/deep"), None);
+    }
+}

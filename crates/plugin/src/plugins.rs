@@ -1,0 +1,220 @@
+//! All plug-ins of a node, by kind and name.
+
+use crate::client::{ACTIVATE, Managed, Plugin};
+use crate::debts::{Debts, Ledger};
+use crate::discovery::{self, Sighting};
+use crate::error::{Error, Failure, Result};
+use crate::kind::Kind;
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// How long a question to all plug-ins waits. Its asker may need none of them.
+const SURVEY: Duration = Duration::from_secs(5);
+/// For so long a plug-in that has not answered such a question is not asked again.
+const LEFT_OUT: Duration = Duration::from_secs(60);
+
+/// Where plug-ins are, and how long they may take.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PluginsConfig {
+    /// Folders with sockets and specification files. Earlier ones go first.
+    pub folders: Vec<PathBuf>,
+    /// The time limit of a call.
+    pub patience: Duration,
+}
+
+impl Default for PluginsConfig {
+    /// Docker's folders, and its limit for mounts.
+    fn default() -> Self {
+        let folders =
+            ["/etc/gantry/plugins", "/run/docker/plugins", "/etc/docker/plugins", "/usr/lib/docker/plugins"];
+        Self { folders: folders.map(PathBuf::from).into(), patience: Duration::from_secs(120) }
+    }
+}
+
+/// The plug-ins of a node. Cloning is cheap. The default looks into no folder, and keeps debts in memory only.
+#[derive(Debug, Clone)]
+pub struct Plugins {
+    inner: Arc<Inner>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    config: PluginsConfig,
+    managed: watch::Sender<BTreeMap<String, Managed>>,
+    activated: Mutex<BTreeMap<String, Activated>>,
+    /// Since when each plug-in is left out of questions to all.
+    silent: Mutex<BTreeMap<String, Instant>>,
+    ledger: Ledger,
+}
+
+#[derive(Debug, Clone)]
+struct Activated {
+    /// A plug-in with another file is another process, which waits for its own activation.
+    sighting: Sighting,
+    plugin: Plugin,
+    kinds: Vec<Kind>,
+}
+
+#[derive(Deserialize)]
+struct Manifest {
+    #[serde(default, rename = "Implements")]
+    implements: Vec<String>,
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The name under which a managed plug-in is kept: in the short form, with a tag.
+pub fn full_name(name: &str) -> String {
+    let parsed = gantry_model::reference::Reference::parse(name);
+    parsed.map_or_else(|_| name.to_owned(), |name| name.with_default_tag().familiar())
+}
+
+impl Default for Plugins {
+    fn default() -> Self {
+        Self::new(PluginsConfig { folders: Vec::new(), ..PluginsConfig::default() }, Ledger::default())
+    }
+}
+
+impl Plugins {
+    /// Reads the debts in a folder. No plug-in is asked yet.
+    pub fn open(config: PluginsConfig, debts: PathBuf) -> Result<Self> {
+        Ok(Self::new(config, Ledger::open(debts)?))
+    }
+
+    fn new(config: PluginsConfig, ledger: Ledger) -> Self {
+        let (managed, activated, silent) = Default::default();
+        Self { inner: Arc::new(Inner { config, managed, activated, silent, ledger }) }
+    }
+
+    /// What is owed to them.
+    pub fn debts(&self) -> Debts<'_> {
+        Debts { plugins: self, ledger: &self.inner.ledger }
+    }
+
+    /// The plug-in of a kind with this name. One that is not managed is activated first.
+    pub async fn find(&self, kind: Kind, name: &str) -> Result<Plugin> {
+        self.find_within(kind, name, self.inner.config.patience).await
+    }
+
+    async fn find_within(&self, kind: Kind, name: &str, patience: Duration) -> Result<Plugin> {
+        let managed = self.inner.managed.borrow().get(&full_name(name)).cloned();
+        let (plugin, kinds) = match managed {
+            Some(Managed { name, pid: None, .. }) => return Err(Error::Disabled(name)),
+            Some(managed) => (Plugin::managed(managed.clone(), self.inner.config.patience), managed.kinds),
+            None => self.activate(name, patience).await.map(|found| (found.plugin, found.kinds))?,
+        };
+        match kinds.contains(&kind) {
+            true => Ok(plugin),
+            false => Err(Error::OtherKind { plugin: plugin.name().to_owned(), kind }),
+        }
+    }
+
+    async fn activate(&self, name: &str, patience: Duration) -> Result<Activated> {
+        let sighting = discovery::look(&self.inner.config.folders, name);
+        let known = lock(&self.inner.activated).get(name).cloned();
+        if let Some(known) = known.filter(|known| Some(&known.sighting) == sighting.as_ref()) {
+            return Ok(known);
+        }
+        lock(&self.inner.activated).remove(name);
+        let sighting = sighting.ok_or_else(|| Error::NotFound(name.to_owned()))?;
+        let plugin = Plugin::found(name, sighting.address(name)?, self.inner.config.patience);
+        let manifest: Manifest = plugin.within(patience).call(ACTIVATE, &()).await?;
+        let kinds = manifest.implements.iter().filter_map(|word| Kind::of(word)).collect();
+        let activated = Activated { sighting, plugin, kinds };
+        lock(&self.inner.activated).insert(name.to_owned(), activated.clone());
+        Ok(activated)
+    }
+
+    /// The name by which a plug-in is known, if it exists. Nobody is asked.
+    pub fn known_as(&self, name: &str) -> Option<String> {
+        let full = full_name(name);
+        if self.inner.managed.borrow().contains_key(&full) {
+            return Some(full);
+        }
+        discovery::look(&self.inner.config.folders, name).map(|_| name.to_owned())
+    }
+
+    /// The names of the enabled and the activated plug-ins of a kind. Nobody is asked.
+    pub fn names(&self, kind: Kind) -> Vec<String> {
+        let mut names: Vec<String> = self.enabled(kind).into_iter().map(|managed| managed.name).collect();
+        let activated = lock(&self.inner.activated);
+        names.extend(
+            activated.iter().filter(|(_, it)| it.kinds.contains(&kind)).map(|(name, _)| name.clone()),
+        );
+        names
+    }
+
+    /// The managed plug-ins of a kind that are enabled.
+    pub fn enabled(&self, kind: Kind) -> Vec<Managed> {
+        let all = self.inner.managed.borrow();
+        all.values().filter(|it| it.pid.is_some() && it.kinds.contains(&kind)).cloned().collect()
+    }
+
+    /// Activates the plug-ins that have appeared in the folders, and forgets those that have left.
+    pub async fn discover(&self) {
+        let names = discovery::names(&self.inner.config.folders);
+        lock(&self.inner.activated).retain(|name, _| names.contains(name));
+        join_all(names.iter().map(|name| self.unless_silent(name, ACTIVATE, self.activate(name, SURVEY))))
+            .await;
+    }
+
+    /// Asks all plug-ins of a kind at the same time, with little patience. Returns the answers with their names.
+    pub async fn survey<A: DeserializeOwned>(
+        &self,
+        kind: Kind,
+        method: &str,
+        request: &(impl Serialize + Sync),
+    ) -> Vec<(String, Result<A>)> {
+        self.discover().await;
+        let ask = |name: String| async move {
+            let call = async {
+                self.find_within(kind, &name, SURVEY).await?.within(SURVEY).call(method, request).await
+            };
+            let answer = self.unless_silent(&name, method, call).await;
+            (name, answer)
+        };
+        join_all(self.names(kind).into_iter().map(ask)).await
+    }
+
+    /// A plug-in that hangs delays one such question in a minute, not each.
+    async fn unless_silent<A>(
+        &self,
+        name: &str,
+        method: &str,
+        call: impl Future<Output = Result<A>>,
+    ) -> Result<A> {
+        if lock(&self.inner.silent).get(name).is_some_and(|since| since.elapsed() < LEFT_OUT) {
+            let source = Failure::Silent(SURVEY.min(self.inner.config.patience));
+            return Err(Error::Call { plugin: name.to_owned(), method: method.to_owned(), source });
+        }
+        let answer = call.await;
+        if matches!(answer.as_ref().err().and_then(Error::failure), Some(Failure::Silent(_))) {
+            lock(&self.inner.silent).insert(name.to_owned(), Instant::now());
+        }
+        answer
+    }
+
+    /// Makes a managed plug-in known, or tells what has changed.
+    pub fn announce(&self, managed: Managed) {
+        lock(&self.inner.silent).remove(&managed.name);
+        self.inner.managed.send_modify(|all| drop(all.insert(managed.name.clone(), managed)));
+    }
+
+    /// Forgets a managed plug-in.
+    pub fn withdraw(&self, name: &str) {
+        self.inner.managed.send_modify(|all| drop(all.remove(name)));
+    }
+
+    /// Wakes whenever a managed plug-in comes, goes or starts again.
+    pub fn changes(&self) -> watch::Receiver<impl Send + Sync + use<>> {
+        self.inner.managed.subscribe()
+    }
+}
