@@ -26,9 +26,11 @@ use crate::store::Store;
 
 mod cache;
 mod download;
+mod plugin;
 
 pub use cache::ForeignCache;
 use download::LayerTask;
+pub use plugin::{PluginOffer, PluginPackage};
 
 /// Layers in flight. The second one keeps the other core busy; a third one only slows both down.
 const IN_FLIGHT: usize = 2;

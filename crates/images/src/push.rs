@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::catalog::{Change, ImageRecord, SOON};
 use crate::client::{Access, Client, ClientError, Registries, RegistryAuth, Upload, pause_after};
+use crate::content::ContentStore;
 use crate::error::{Error, Result};
 use crate::oci::{Descriptor, MAX_MANIFEST, OCI_INDEX};
 use crate::platforms::lead;
@@ -232,23 +233,33 @@ impl PushTask {
     }
 
     async fn upload(&self, location: &str) -> Result<()> {
-        let path = self.store.content.path(&self.blob.digest);
-        let size = self.store.content.size(&self.blob.digest)?;
-        let (sent, mut watched) = watch::channel(0);
-        let body = Upload::File { path, size, sent };
-        let upload = self.client.upload(location, &self.blob.digest, &body);
-        tokio::pin!(upload);
-        let mut pace = tokio::time::interval(std::time::Duration::from_millis(100));
-        loop {
-            tokio::select! {
-                done = &mut upload => {
-                    return done.map_err(|error: ClientError| error.into());
-                }
-                _ = pace.tick() => {
-                    let sent = *watched.borrow_and_update();
-                    if sent > 0 {
-                        self.report(LayerStatus::Pushing, sent);
-                    }
+        let report = |sent| self.report(LayerStatus::Pushing, sent);
+        upload_file(&self.client, location, &self.store.content, &self.blob.digest, report).await
+    }
+}
+
+/// Sends a stored blob, and reports now and then how many bytes have gone.
+pub(crate) async fn upload_file(
+    client: &Client,
+    location: &str,
+    content: &ContentStore,
+    digest: &Digest,
+    report: impl Fn(u64),
+) -> Result<()> {
+    let (sent, mut watched) = watch::channel(0);
+    let body = Upload::File { path: content.path(digest), size: content.size(digest)?, sent };
+    let upload = client.upload(location, digest, &body);
+    tokio::pin!(upload);
+    let mut pace = tokio::time::interval(std::time::Duration::from_millis(100));
+    loop {
+        tokio::select! {
+            done = &mut upload => {
+                return done.map_err(|error: ClientError| error.into());
+            }
+            _ = pace.tick() => {
+                let sent = *watched.borrow_and_update();
+                if sent > 0 {
+                    report(sent);
                 }
             }
         }

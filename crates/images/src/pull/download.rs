@@ -35,9 +35,12 @@ pub(super) struct LayerTask {
 }
 
 impl LayerTask {
+    fn source(&self) -> Source<'_> {
+        Source { client: &self.client, descriptor: &self.descriptor, progress: &*self.progress }
+    }
+
     pub fn report(&self, status: LayerStatus, current: u64) {
-        let total = if current > 0 { self.descriptor.size } else { 0 };
-        self.progress.report(Progress::Layer { id: self.descriptor.digest.short(), status, current, total });
+        self.source().report(status, current);
     }
 
     pub async fn run(self) -> Result<LayerRef> {
@@ -86,7 +89,7 @@ impl LayerTask {
             sink.take(incoming, offset)
         });
         let fed = match offset_known.await {
-            Ok(offset) => self.feed(offset, &pieces).await,
+            Ok(offset) => self.source().feed(offset, &pieces).await,
             // The worker failed before it could begin, and knows the reason.
             Err(_) => Ok(()),
         };
@@ -98,6 +101,37 @@ impl LayerTask {
         // If the download failed, the worker only saw the stream break.
         fed?;
         taken
+    }
+}
+
+/// The registry's side of a download.
+pub(super) struct Source<'a> {
+    pub client: &'a Client,
+    pub descriptor: &'a Descriptor,
+    pub progress: &'a dyn ProgressSink,
+}
+
+impl Source<'_> {
+    pub fn report(&self, status: LayerStatus, current: u64) {
+        let total = if current > 0 { self.descriptor.size } else { 0 };
+        self.progress.report(Progress::Layer { id: self.descriptor.digest.short(), status, current, total });
+    }
+
+    /// Gives the whole blob to a reader that blocks. It is not verified.
+    pub async fn read_with(
+        &self,
+        take: impl FnOnce(&mut dyn Read) -> Result<()> + Send + 'static,
+    ) -> Result<()> {
+        let (pieces, incoming) = mpsc::channel(PIECES);
+        let mut incoming = Incoming { incoming, piece: Bytes::new(), ended: false };
+        let feed = async move {
+            self.feed(0, &pieces).await?;
+            let _ = pieces.send(Piece::End).await;
+            Ok(())
+        };
+        let (fed, taken): (Result<()>, _) =
+            tokio::join!(feed, blocking("reading a layer", move || take(&mut incoming)));
+        fed.and(taken)
     }
 
     /// Feeds the blob from `offset` on, and resumes after a broken connection.

@@ -1,0 +1,288 @@
+//! The package of a managed plug-in. A registry keeps it like an image, with another kind of configuration. Here it is a
+//! folder of its own, because the plug-in writes to its files:
+//!
+//! | name | content |
+//! |---|---|
+//! | `manifest.json` | as the registry has it |
+//! | `content/` | its configuration and its layers, for a push |
+//! | `rootfs/` | the layers, unpacked on top of each other |
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use gantry_linux::root::Root;
+use gantry_model::digest::Digest;
+use gantry_model::platform::Platform;
+use gantry_model::reference::Reference;
+use sha2::{Digest as _, Sha256};
+
+use super::download::Source;
+use super::{Store, blocking, next_may_do_better, parse, told};
+use crate::artifact::written;
+use crate::client::{Access, Client, Registries, RegistryAuth};
+use crate::content::ContentStore;
+use crate::error::{Error, Result};
+use crate::layer::Expanded;
+use crate::oci::{DOCKER_LAYER_GZIP, DOCKER_MANIFEST, Descriptor, MAX_CONFIG, MAX_LAYERS, Manifest};
+use crate::progress::{LayerStatus, Progress, ProgressSink};
+use crate::push::upload_file;
+use crate::tarball::TarReader;
+use crate::unpack::{Limits, OPAQUE, Whiteouts, unpack};
+
+const CONFIG_TYPE: &str = "application/vnd.docker.plugin.v1+json";
+
+/// A plug-in at its registry. Its layers are not fetched yet.
+#[derive(Debug)]
+pub struct PluginOffer {
+    /// The digest that its name leads to.
+    pub digest: Digest,
+    /// Its configuration.
+    pub config: Vec<u8>,
+    client: Client,
+    manifest: Manifest,
+    manifest_text: Vec<u8>,
+}
+
+/// The folder of a package.
+#[derive(Debug, Clone)]
+pub struct PluginPackage(pub PathBuf);
+
+impl Store {
+    /// Asks the mirrors, and then the registry, for a plug-in.
+    pub async fn plugin_offer(
+        &self,
+        reference: &Reference,
+        auth: Option<RegistryAuth>,
+        registries: &Arc<Registries>,
+    ) -> Result<PluginOffer> {
+        for mirror in registries.before(reference.domain()) {
+            let host = mirror.host.clone();
+            let offer = async {
+                self.offer_of(Client::at_mirror(mirror, reference, registries).await?, reference).await
+            };
+            match offer.await {
+                Err(error) if next_may_do_better(&error) => told(&host, reference, &error),
+                other => return other,
+            }
+        }
+        self.offer_of(Client::open(reference, Access::Pull, auth, registries).await?, reference).await
+    }
+
+    async fn offer_of(&self, client: Client, reference: &Reference) -> Result<PluginOffer> {
+        let top = client.manifest(&reference.selector()).await?;
+        let (fetched, manifest) = self.choose(&client, reference, &top, &Platform::host()).await?;
+        let wrong = |what| Error::Document { document: "manifest", image: reference.familiar(), what };
+        if manifest.config.media_type != CONFIG_TYPE {
+            return Err(wrong(format!(
+                "it is no plugin: its configuration is {:?}",
+                manifest.config.media_type
+            )));
+        }
+        if manifest.layers.len() > MAX_LAYERS {
+            return Err(wrong(format!("it has more than {MAX_LAYERS} layers")));
+        }
+        let config = client.small_blob(&manifest.config.digest, MAX_CONFIG).await?;
+        Ok(PluginOffer { digest: top.digest, config, client, manifest, manifest_text: fetched.content })
+    }
+}
+
+impl PluginOffer {
+    /// Fills the folder of a package.
+    pub async fn download(&self, package: &PluginPackage, progress: &dyn ProgressSink) -> Result<()> {
+        let content = package.content()?;
+        for descriptor in &self.manifest.layers {
+            let source = Source { client: &self.client, descriptor, progress };
+            source.report(LayerStatus::PullingFsLayer, 0);
+            let (content, package, layer) = (content.clone(), package.clone(), descriptor.clone());
+            let take = move |incoming: &mut dyn Read| {
+                let mut blob = content.ingest()?;
+                io::copy(incoming, &mut blob).map_err(Error::io("download into", &package.0))?;
+                blob.commit(Some(&layer.digest), Some(layer.size))?;
+                package.apply(&content.path(&layer.digest))
+            };
+            source.read_with(take).await?;
+            source.report(LayerStatus::PullComplete, 0);
+        }
+        let (package, config, manifest) = (package.clone(), self.config.clone(), self.manifest_text.clone());
+        blocking("storing a plugin", move || package.finish(&config, &manifest)).await
+    }
+}
+
+impl PluginPackage {
+    /// Its root file system.
+    pub fn rootfs(&self) -> PathBuf {
+        self.0.join("rootfs")
+    }
+
+    fn content(&self) -> Result<ContentStore> {
+        fs::create_dir_all(self.rootfs()).map_err(Error::io("create folder", &self.rootfs()))?;
+        Ok(ContentStore::open(&self.0.join("content"))?)
+    }
+
+    /// Fills the folder from an archive with `config.json` and `rootfs/`. `complete` gets that configuration with the
+    /// digest of the plain layer, and returns the one to store. Blocks.
+    pub fn create<E: From<Error>>(
+        &self,
+        archive: impl Read,
+        complete: impl FnOnce(&[u8], Digest) -> std::result::Result<Vec<u8>, E>,
+    ) -> std::result::Result<Vec<u8>, E> {
+        let given = self.take_apart(archive)?;
+        let (layer, diff_id) = self.pack()?;
+        let config = complete(&given, diff_id)?;
+        let manifest = Manifest {
+            schema_version: 2,
+            media_type: Some(DOCKER_MANIFEST.to_owned()),
+            artifact_type: None,
+            config: Descriptor::new(CONFIG_TYPE, Digest::of(&config), config.len() as u64),
+            layers: vec![layer],
+            subject: None,
+            annotations: None,
+        };
+        self.finish(&config, &written(&manifest)?)?;
+        Ok(config)
+    }
+
+    /// Moves the archive's root file system into its place, and returns its configuration.
+    fn take_apart(&self, archive: impl Read) -> Result<Vec<u8>> {
+        let folder = self.0.join("given");
+        fs::create_dir_all(&folder).map_err(Error::io("create folder", &folder))?;
+        unpack_into(archive, &folder)?;
+        let mut config = Vec::new();
+        let file = open(&folder)?.open_regular(Path::new("config.json"), gantry_linux::root::Links::Follow);
+        let file = file.map_err(|error| Error::archive_because(ACT, "it has no config.json", error))?;
+        file.take(MAX_CONFIG).read_to_end(&mut config).map_err(Error::io("read config.json in", &folder))?;
+        // A link in its place would lead to the host.
+        if !folder.join("rootfs").symlink_metadata().is_ok_and(|found| found.is_dir()) {
+            return Err(Error::archive(ACT, "it has no folder rootfs"));
+        }
+        fs::rename(folder.join("rootfs"), self.rootfs())
+            .map_err(Error::io("move into place", &self.rootfs()))?;
+        fs::remove_dir_all(&folder).map_err(Error::io("remove", &folder))?;
+        Ok(config)
+    }
+
+    /// Stores the root file system as one layer. Also returns the digest of its plain form.
+    fn pack(&self) -> Result<(Descriptor, Digest)> {
+        let blob = BufWriter::new(self.content()?.ingest()?);
+        let mut plain =
+            Hashed(flate2::write::GzEncoder::new(blob, flate2::Compression::fast()), Sha256::new());
+        crate::pack::pack(&open(&self.rootfs())?, &mut plain, Whiteouts::Literal)
+            .map_err(|error| Error::archive_because(ACT, "its rootfs cannot be packed", error))?;
+        let Hashed(packed, hash) = plain;
+        let blob = packed.finish().and_then(|blob| Ok(blob.into_inner()?));
+        let stored = blob.map_err(Error::io("write a layer in", &self.0))?.commit(None, None)?;
+        let diff_id = Digest::from_bytes(hash.finalize().into());
+        Ok((Descriptor::new(DOCKER_LAYER_GZIP, stored.digest, stored.size), diff_id))
+    }
+
+    /// Unpacks a layer on top of the earlier ones.
+    fn apply(&self, layer: &Path) -> Result<()> {
+        let file = || File::open(layer).map_err(Error::io("open", layer));
+        let root = open(&self.rootfs())?;
+        let is_first = root.read_dir("").is_ok_and(|names| names.is_empty());
+        let whiteouts = if is_first { Vec::new() } else { whiteouts(file()?)? };
+        let stuck = |error| Error::archive_because(ACT, "a whiteout cannot be applied", error);
+        for whiteout in &whiteouts {
+            let (folder, name) =
+                (whiteout.parent().unwrap_or(Path::new("")), whiteout.file_name().unwrap_or_default());
+            let hidden = match name.as_bytes() {
+                OPAQUE => root.read_dir(folder).unwrap_or_default(),
+                name => vec![OsStr::from_bytes(&name[WHITEOUT.len()..]).to_owned()],
+            };
+            let paths = hidden.iter().map(|name| folder.join(name));
+            paths
+                .filter(|path| root.exists(path))
+                .try_for_each(|path| root.remove_all(path))
+                .map_err(stuck)?;
+        }
+        unpack_into(file()?, &self.rootfs())?;
+        whiteouts.iter().try_for_each(|whiteout| root.remove_all(whiteout)).map_err(stuck)
+    }
+
+    /// Writes the two documents, and waits until the disk has the whole package.
+    fn finish(&self, config: &[u8], manifest: &[u8]) -> Result<()> {
+        self.content()?.put(config)?;
+        let path = self.0.join("manifest.json");
+        fs::write(&path, manifest).map_err(Error::io("write", &path))?;
+        let synced = File::open(&path).and_then(|file| Ok(rustix::fs::syncfs(file)?));
+        synced.map_err(Error::io("flush", &self.0))
+    }
+
+    /// Stores the package under a name. Returns its digest and the size of its manifest.
+    pub async fn push(
+        &self,
+        reference: &Reference,
+        auth: Option<RegistryAuth>,
+        registries: &Arc<Registries>,
+        progress: &dyn ProgressSink,
+    ) -> Result<(Digest, usize)> {
+        let path = self.0.join("manifest.json");
+        let text = fs::read(&path).map_err(Error::io("read", &path))?;
+        let manifest: Manifest = parse(&text, "manifest", reference)?;
+        let (content, client) =
+            (self.content()?, Client::open(reference, Access::Push, auth, registries).await?);
+        for Descriptor { digest, size, .. } in manifest.layers.iter().chain([&manifest.config]) {
+            let report = |status, current| {
+                let total = if current > 0 { *size } else { 0 };
+                progress.report(Progress::Layer { id: digest.short(), status, current, total });
+            };
+            if client.has_blob(digest).await? {
+                report(LayerStatus::LayerAlreadyExists, 0);
+            } else if let Some(location) = client.start_upload(digest, None).await? {
+                upload_file(&client, &location, &content, digest, |sent| report(LayerStatus::Pushing, sent))
+                    .await?;
+                report(LayerStatus::Pushed, 0);
+            }
+        }
+        let media_type = manifest.media_type.as_deref().unwrap_or(crate::oci::OCI_MANIFEST);
+        client.put_manifest(&reference.selector(), media_type, &text).await?;
+        Ok((Digest::of(&text), text.len()))
+    }
+}
+
+const ACT: &str = "unpack a plugin";
+const WHITEOUT: &[u8] = b".wh.";
+
+fn open(folder: &Path) -> Result<Root> {
+    Root::open(folder).map_err(|error| Error::io("open", folder)(io::Error::other(error)))
+}
+
+fn entries(archive: impl Read) -> Result<TarReader<impl io::BufRead>> {
+    let plain = Expanded::new(archive, Limits::default());
+    let plain = plain.map_err(|error| Error::archive_because(ACT, "it cannot be read", error))?;
+    Ok(TarReader::new(BufReader::with_capacity(128 << 10, plain)))
+}
+
+fn unpack_into(archive: impl Read, folder: &Path) -> Result<()> {
+    let unpacked = unpack(&mut entries(archive)?, open(folder)?, &Limits::default(), Whiteouts::Literal);
+    unpacked.map(drop).map_err(|error| Error::archive_because(ACT, "its archive is refused", error))
+}
+
+fn whiteouts(layer: File) -> Result<Vec<PathBuf>> {
+    let (mut archive, mut found) = (entries(layer)?, Vec::new());
+    let unreadable = |error| Error::archive_because(ACT, "it cannot be read", error);
+    while let Some(entry) = archive.next_entry().map_err(unreadable)? {
+        let path = Path::new(OsStr::from_bytes(&entry.path));
+        found.extend(
+            path.file_name().filter(|name| name.as_bytes().starts_with(WHITEOUT)).map(|_| path.to_owned()),
+        );
+    }
+    Ok(found)
+}
+
+/// Hashes what it passes on.
+struct Hashed<W>(W, Sha256);
+
+impl<W: Write> Write for Hashed<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes).inspect(|count| self.1.update(&bytes[..*count]))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
