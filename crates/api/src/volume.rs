@@ -41,8 +41,11 @@ pub struct VolumeInfo {
     pub name: String,
     /// Options of the driver; null when there are none.
     pub options: Option<BTreeMap<String, String>>,
-    /// `local`.
+    /// `local`, or `global` if it is the same on all nodes.
     pub scope: String,
+    /// What its plug-in says about it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub status: BTreeMap<String, serde_json::Value>,
     /// Disk usage (in `GET /system/df` only).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage_data: Option<VolumeUsage>,

@@ -132,7 +132,10 @@ fn find(engine: &Engine, task: &TaskId) -> Option<ContainerView> {
 #[async_trait]
 impl Executor for NodeExecutor {
     async fn describe(&self) -> NodeDescription {
-        self.description.node(self.engine.device_names())
+        // A plug-in that hangs must not keep the node from its managers. They hear of a new one the next time.
+        let plugins = self.engine.config().plugins.clone();
+        tokio::spawn(async move { plugins.discover().await });
+        self.description.node(&self.engine, self.engine.device_names())
     }
 
     async fn learn_overlay(&self, overlay: OverlayState) {

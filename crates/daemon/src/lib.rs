@@ -23,11 +23,13 @@
 
 pub mod alerts;
 pub mod attachments;
-pub mod builds;
+pub mod authorization;
+mod builds;
 pub mod cluster;
 pub mod collection;
 pub mod daemon;
-pub mod executor;
+pub mod drivers;
+mod executor;
 mod front;
 pub mod history;
 pub mod host;

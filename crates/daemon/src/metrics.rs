@@ -9,6 +9,7 @@ mod containers;
 mod front;
 mod jobs;
 mod node;
+pub mod plugins;
 mod swarm;
 
 use crate::daemon::{Daemon, Shared};

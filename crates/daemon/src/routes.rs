@@ -18,6 +18,7 @@ mod migration;
 mod networks;
 mod nodes;
 mod panel;
+mod plugins;
 mod registry;
 mod secrets;
 mod services;
@@ -38,7 +39,7 @@ use std::sync::Arc;
 
 /// All endpoints of one daemon.
 pub fn router(daemon: Arc<Daemon>) -> Router {
-    Router::new()
+    let routes = Router::new()
         .merge(system::routes())
         .merge(containers::routes())
         .merge(exec::routes())
@@ -47,6 +48,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(applications::routes())
         .merge(networks::routes())
         .merge(volumes::routes())
+        .merge(plugins::routes())
         .merge(swarm::routes())
         .merge(migration::routes())
         .merge(nodes::routes())
@@ -68,7 +70,12 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .fallback(no_page)
         .method_not_allowed_fallback(no_page)
         // Each handler sets its own limit: a small one for JSON bodies, none for archives.
-        .layer(DefaultBodyLimit::disable())
+        .layer(DefaultBodyLimit::disable());
+    if daemon.settings.authorization_plugins.is_empty() {
+        return routes.with_state(daemon);
+    }
+    routes
+        .layer(middleware::from_fn_with_state(Arc::clone(&daemon), crate::authorization::guard))
         .with_state(daemon)
 }
 

@@ -14,7 +14,7 @@ use axum::Router;
 use head::Peeked;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use linger::Lingering;
-use peer::{Caller, Peer};
+use peer::{Caller, Client, Peer};
 use prefixed::Prefixed;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -37,18 +37,21 @@ pub async fn serve(mut listener: Listener, router: Router, stop: CancellationTok
         };
         match accepted {
             Ok(Accepted::Unix(stream)) => {
-                let caller = Caller::of(&stream);
-                tasks.spawn(connection(stream, caller, router.clone(), stop.clone()));
+                let client = Client::Local(Caller::of(&stream));
+                tasks.spawn(connection(stream, client, router.clone(), stop.clone()));
             }
             Ok(Accepted::Cluster(stream)) => {
-                tasks.spawn(connection(stream, None, router.clone(), stop.clone()));
+                tasks.spawn(connection(stream, Client::Cluster, router.clone(), stop.clone()));
             }
             Ok(Accepted::Nobody) => return,
             Ok(Accepted::Tls(handshake)) => {
                 let (router, stop) = (router.clone(), stop.clone());
                 tasks.spawn(async move {
                     match tokio::time::timeout(HANDSHAKE_TIME, *handshake).await {
-                        Ok(Ok(stream)) => connection(stream, None, router, stop).await,
+                        Ok(Ok(stream)) => {
+                            let client = Client::of_tls(&stream);
+                            connection(stream, client, router, stop).await;
+                        }
                         Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
                         Err(_) => tracing::debug!("TLS handshake took too long"),
                     }
@@ -94,8 +97,8 @@ fn keep_alive(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
     Ok(sockopt::set_tcp_keepcnt(stream, 9)?)
 }
 
-/// Serves one connection. `caller` is the client's process, if it is on this machine.
-async fn connection<C>(mut stream: C, caller: Option<Caller>, router: Router, stop: CancellationToken)
+/// Serves one connection.
+async fn connection<C>(mut stream: C, client: Client, router: Router, stop: CancellationToken)
 where
     C: AsyncRead + AsyncWrite + Peer + Unpin + Send + 'static,
 {
@@ -104,8 +107,8 @@ where
         peeked = tokio::time::timeout(HEAD_TIME, head::peek(&mut stream)) => peeked,
     };
     match peeked {
-        Ok(Ok(Peeked::Ordinary(bytes))) => ordinary(Prefixed::new(bytes, stream), caller, router, stop).await,
-        Ok(Ok(Peeked::Hijack(head))) => raw::serve(head, stream, router).await,
+        Ok(Ok(Peeked::Ordinary(bytes))) => ordinary(Prefixed::new(bytes, stream), client, router, stop).await,
+        Ok(Ok(Peeked::Hijack(head))) => raw::serve(head, stream, client, router).await,
         Ok(Ok(Peeked::Closed)) => {}
         Ok(Err(error)) => tracing::debug!(%error, "read a request head"),
         Err(_) => tracing::debug!("client sent no request"),
@@ -113,16 +116,14 @@ where
     memory::client_left();
 }
 
-async fn ordinary<C>(stream: Prefixed<C>, caller: Option<Caller>, router: Router, stop: CancellationToken)
+async fn ordinary<C>(stream: Prefixed<C>, client: Client, router: Router, stop: CancellationToken)
 where
     C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let service = hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
         let router = router.clone();
         let mut request = request.map(axum::body::Body::new);
-        if let Some(caller) = caller {
-            request.extensions_mut().insert(caller);
-        }
+        client.mark(&mut request);
         async move { Ok::<_, std::convert::Infallible>(handle(router, request).await) }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();

@@ -115,11 +115,6 @@ pub enum SettingsError {
         "the registry verifies either passwords or tokens: give --htpasswd or --auth-token-… (of the daemon: --registry-…)"
     )]
     TwoWaysIn,
-    /// An authorization plug-in is configured. Without it, the daemon would allow everything to everybody.
-    #[error(
-        "authorization plug-in {0:?} can't be asked: plug-ins are not supported; serve the API to trusted clients only, and take the setting out"
-    )]
-    AuthorizationPlugin(String),
     /// There is no cgroup to which processes could be handed over.
     #[error("--hand-over needs --delegated-cgroup")]
     NoDelegation,
@@ -240,6 +235,12 @@ pub struct Settings {
     pub default_shm_size: Option<u64>,
     /// Folders of files that describe devices (CDI); empty: the engine's default.
     pub device_folders: Vec<PathBuf>,
+    /// The plug-ins that decide about each request, in this order.
+    pub authorization_plugins: Vec<String>,
+    /// Folders with sockets and specification files of plug-ins; empty: the default ones.
+    pub plugin_folders: Vec<PathBuf>,
+    /// The time limit of a call to a plug-in.
+    pub plugin_timeout: Option<std::time::Duration>,
     /// Where everybody may read the figures of this node.
     pub metrics_addr: Option<SocketAddr>,
     /// Default resource limits, `name=soft[:hard]`.
@@ -306,6 +307,9 @@ impl Default for Settings {
             stop_timeout: None,
             default_shm_size: None,
             device_folders: Vec::new(),
+            authorization_plugins: Vec::new(),
+            plugin_folders: Vec::new(),
+            plugin_timeout: None,
             metrics_addr: None,
             otlp_endpoint: None,
             alert_webhooks: Vec::new(),
@@ -416,7 +420,12 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
                 Some(named.ok_or_else(|| bad(name, value, "an IP address, or an interface that has one"))?);
         }
         "group" => settings.group = Some(text()),
-        "authorization-plugins" => return Err(SettingsError::AuthorizationPlugin(text())),
+        "authorization-plugins" => settings.authorization_plugins.push(text()),
+        "plugin-dirs" => settings.plugin_folders.push(value.into()),
+        "plugin-timeout" => {
+            let seconds: std::num::NonZeroU32 = number(name, value, "a whole number of seconds from 1")?;
+            settings.plugin_timeout = Some(std::time::Duration::from_secs(seconds.get().into()));
+        }
         "pidfile" => settings.pidfile = Some(value.into()),
         "labels" => {
             pair(name, value, "key=value")?;
@@ -737,8 +746,7 @@ mod tests {
         assert!(settings.runtimes.contains_key("nvidia") && !settings.runtimes.contains_key("v"));
         let args: Vec<String> = ["--validate", "--config-file", file].map(str::to_owned).into();
         assert_eq!(read(&args).unwrap(), Invocation::Validate(Box::new(settings)));
-        let refused = run(&["--authorization-plugin", "opa"]).unwrap_err().to_string();
-        assert!(refused.contains("\"opa\""), "{refused}");
+        assert_eq!(run(&["--authorization-plugin", "opa"]).unwrap().authorization_plugins, ["opa"]);
     }
 
     #[test]

@@ -38,6 +38,7 @@ use gantry_cluster::{Cluster, ClusterConfig};
 use gantry_engine::{Engine, EngineConfig, Event};
 use gantry_images::Store;
 use gantry_network::{NetworkConfig, Networks};
+use gantry_plugin::Plugins;
 use gantry_registry::Registry;
 use gantry_router::Front;
 use std::os::fd::OwnedFd;
@@ -97,6 +98,9 @@ pub enum StartError {
     /// The network layer cannot be opened.
     #[error("open the networks of this node")]
     Networks(#[source] gantry_network::NetworkError),
+    /// What is owed to plug-ins cannot be read.
+    #[error(transparent)]
+    Plugins(#[from] gantry_plugin::Error),
     /// The registry cannot be started.
     #[error(transparent)]
     Registry(#[from] RegistryError),
@@ -161,7 +165,7 @@ pub fn init_log(level: &str, format: LogFormat) {
     let own = format!("warn,openraft=off,gantry={level}");
     let crates = [
         "daemon", "engine", "images", "network", "registry", "cluster", "planner", "linux", "router",
-        "helper",
+        "helper", "plugin",
     ];
     let filter = crates.iter().fold(own, |text, name| format!("{text},gantry_{name}={level}"));
     let filter = EnvFilter::try_from_env("GANTRY_LOG").unwrap_or_else(|_| EnvFilter::new(filter));
@@ -254,7 +258,7 @@ async fn open(
     {
         tracing::warn!(error = crate::http::error::chain(&error), "answer at Docker's socket");
     }
-    let (images, networks, engine) = open_engine(engine_config, network_config).await?;
+    let (images, networks, engine) = open_engine(&settings, engine_config, network_config).await?;
     let puller = Arc::new(Puller::new(Arc::clone(&images), registries));
     let id = identity(&settings.data_root)?;
     let front = front::open(&settings)
@@ -312,10 +316,13 @@ async fn open(
 
 /// Opens the engine, and what it stands on.
 async fn open_engine(
-    config: EngineConfig,
-    network_config: NetworkConfig,
+    settings: &Settings,
+    mut config: EngineConfig,
+    mut network_config: NetworkConfig,
 ) -> Result<(Arc<Store>, Arc<Networks>, Engine), StartError> {
     let root = config.data_dir.clone();
+    config.plugins = Plugins::open(parts::plugins_config(settings), root.join("plugin-debts"))?;
+    network_config.plugins = config.plugins.clone();
     let folder = root.join("images");
     let images = blocking("opening the images", move || Store::open(folder)).await?;
     let images = images.map_err(|source| StartError::Images { path: root.clone(), source })?;
@@ -422,6 +429,7 @@ async fn serve_until_told(
     tasks.spawn(telemetry::send(Arc::clone(daemon), stop.clone()));
     tasks.spawn(history::record(Arc::clone(daemon), stop.clone()));
     tasks.spawn(job_trace::write(Arc::clone(daemon), stop.clone()));
+    tasks.spawn(metrics::plugins::serve(Arc::clone(daemon), stop.clone()));
     tasks.spawn(alerts::watch(Arc::clone(daemon), stop.clone()));
     tasks.spawn(front::acme::keep(Arc::clone(daemon), stop.clone()));
     let router = routes::router(Arc::clone(daemon));

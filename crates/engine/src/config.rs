@@ -70,6 +70,8 @@ pub struct EngineConfig {
     pub device_folders: Vec<PathBuf>,
     /// The socket of the node's API, for containers that are given it.
     pub api_socket: Option<PathBuf>,
+    /// The plug-ins of the node.
+    pub plugins: gantry_plugin::Plugins,
     /// Whether restart policies start containers now. If not, the next engine starts them.
     pub restarts: bool,
     /// Name of this engine in its events (Docker: `daemon` events), usually the host name.
@@ -108,6 +110,7 @@ impl EngineConfig {
             api_socket: None,
             device_folders: ["/etc/cdi", "/var/run/cdi"].map(PathBuf::from).into(),
             default_stop_timeout: 10,
+            plugins: gantry_plugin::Plugins::default(),
             restarts: true,
             name: "gantry".to_owned(),
         }

@@ -22,7 +22,7 @@ pub(crate) fn of(spec: &Spec) -> Result<Vec<(oci::Device, String)>> {
 }
 
 /// Handles `--device`: a node, or a folder of nodes.
-fn one(mapping: &DeviceMapping) -> Result<Vec<(oci::Device, String)>> {
+pub(crate) fn one(mapping: &DeviceMapping) -> Result<Vec<(oci::Device, String)>> {
     let access = if mapping.cgroup_permissions.is_empty() { "rwm" } else { &mapping.cgroup_permissions };
     if !access.chars().all(|c| "rwm".contains(c)) {
         return Err(parameter(format!("invalid device mode: {access}")));

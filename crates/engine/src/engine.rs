@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::directory::Directory;
 use crate::error::{Result, io};
 use crate::events::Event;
+use crate::plugins::ManagedPlugins;
 use crate::processes::Processes;
 use crate::request::{DiskUsage, Filters, Flow};
 use crate::sandboxes::Sandboxes;
@@ -31,6 +32,8 @@ pub struct Engine {
     pub processes: Processes,
     /// Volumes.
     pub volumes: Volumes,
+    /// Managed plug-ins.
+    pub plugins: ManagedPlugins,
     /// Network namespaces.
     pub sandboxes: Sandboxes,
     context: Arc<Context>,
@@ -59,10 +62,13 @@ impl Engine {
             sandboxes.clone(),
             processes.clone(),
         );
+        let plugins = ManagedPlugins::open(Arc::clone(&context)).await?;
         volumes.find(&kept.unreadable).await?;
         containers.reopen(kept.containers, kept.unreadable).await?;
         processes.pack_logs();
-        Ok(Engine { containers, processes, volumes, sandboxes, context })
+        let paying = context.config.plugins.debts().begin_paying();
+        tokio::spawn(context.closing.clone().run_until_cancelled_owned(paying));
+        Ok(Engine { containers, processes, volumes, plugins, sandboxes, context })
     }
 
     /// Ends the engine's background work, and writes all pending records. All containers keep running.
@@ -86,6 +92,19 @@ impl Engine {
     /// The devices that vendors' files describe, by their whole names: `nvidia.com/gpu=0`.
     pub fn device_names(&self) -> Vec<String> {
         Devices::read(&self.config().device_folders).names()
+    }
+
+    /// What needs the plug-in with this full name, each as `volume data`.
+    pub fn plugin_users(&self, plugin: &str) -> Vec<String> {
+        let is_it = |name: &str| self.config().plugins.known_as(name).as_deref() == Some(plugin);
+        let volumes = self.volumes.list(&Filters::new()).unwrap_or_default().into_iter();
+        let volumes = volumes.filter(|it| it.driver == plugin).map(|it| format!("volume {}", it.name));
+        let networks = self.sandboxes.networks().list().into_iter();
+        let networks = networks.filter(|it| is_it(&it.spec.driver) || is_it(&it.spec.ipam.driver));
+        let containers =
+            self.containers.list().into_iter().filter(|it| it.state.pid != 0 && is_it(&it.spec.log.driver));
+        let networks = networks.map(|it| format!("network {}", it.spec.name));
+        volumes.chain(networks).chain(containers.map(|it| format!("container {}", it.name))).collect()
     }
 
     /// Events from `since` (if they are still kept) to `until` that match the filters.

@@ -43,6 +43,21 @@ pub enum Error {
     /// No volume driver has this name.
     #[error("error looking up volume plugin {0}: plugin {0:?} not found")]
     NoSuchVolumeDriver(String),
+    /// A plug-in cannot be found or asked.
+    #[error(transparent)]
+    Plugin(#[from] gantry_plugin::Error),
+    /// The package of a managed plug-in cannot be made.
+    #[error(transparent)]
+    Package(#[from] gantry_images::Error),
+    /// A managed plug-in does not come up.
+    #[error("enable plugin {plugin}")]
+    Enable {
+        /// Its name.
+        plugin: String,
+        /// The cause.
+        #[source]
+        source: Box<Error>,
+    },
     /// No image has this name.
     #[error("No such image: {0}")]
     NoSuchImage(String),
@@ -219,6 +234,14 @@ impl Error {
             | Self::NoSuchImage(_)
             | Self::NoSuchPath { .. }
             | Self::NetworkNotFound(_) => ErrorKind::NotFound,
+            Self::Plugin(gantry_plugin::Error::NotFound(_) | gantry_plugin::Error::OtherKind { .. }) => {
+                ErrorKind::NotFound
+            }
+            Self::Plugin(gantry_plugin::Error::Disabled(_)) => ErrorKind::Conflict,
+            Self::Package(error) if error.kind() == gantry_images::ErrorKind::Invalid => {
+                ErrorKind::InvalidParameter
+            }
+            Self::Plugin(_) | Self::Package(_) | Self::Enable { .. } => ErrorKind::System,
             Self::Ambiguous(_) | Self::Parameter(_) => ErrorKind::InvalidParameter,
             Self::NameInUse { .. }
             | Self::NotRunning(_)

@@ -1,7 +1,7 @@
 //! Containers, processes, volumes, logs, events and statistics of one node. This crate knows nothing about
 //! HTTP or clusters.
 //!
-//! [`Engine`] is the entry point, and has four parts. Each owns its state and its tasks. Modules import only
+//! [`Engine`] is the entry point, and has five parts. Each owns its state and its tasks. Modules import only
 //! from modules further down in this table (`cargo xtask check`):
 //!
 //! | module | what it holds |
@@ -9,6 +9,7 @@
 //! | `engine` | the parts, opened and closed together |
 //! | `containers` | the life of containers: each has a record (its specification and state) and, while it runs, a monitor process that the engine can lose and find again |
 //! | `processes` | exec; attached clients; logs |
+//! | `plugins` | managed plug-ins: their packages and processes |
 //! | `volumes` | volumes and their drivers |
 //! | `sandboxes` | network namespaces, and the source of attachments to networks of the cluster |
 //! | `directory`, `links` | all containers by id and name, and their links |
@@ -36,6 +37,7 @@ mod folders;
 mod links;
 mod log_driver;
 mod monitor;
+mod plugins;
 mod processes;
 mod record;
 pub mod request;
@@ -56,6 +58,7 @@ pub use engine::Engine;
 pub use error::{Error, ErrorKind, Result};
 pub use events::Event;
 pub use futures_util::future::BoxFuture;
+pub use plugins::{ManagedPlugins, PluginSource};
 pub use processes::Processes;
 pub use record::Rootfs;
 pub use request::*;

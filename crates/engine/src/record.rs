@@ -152,6 +152,17 @@ pub(crate) struct VolumeRecord {
     /// When its last container let go of it, if it was created for a container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub released: Option<Timestamp>,
+    /// Whether its plug-in has the same volumes on all nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_global: bool,
+}
+
+impl VolumeRecord {
+    /// The record of a volume of which nothing else is known.
+    pub fn bare(name: String, driver: String, created: Timestamp) -> Self {
+        let (labels, options, anonymous, owner, released, is_global) = Default::default();
+        Self { name, driver, created, labels, options, anonymous, owner, released, is_global }
+    }
 }
 
 /// In older records, `local` was the only driver.
@@ -384,16 +395,7 @@ mod tests {
         let folder = std::env::temp_dir().join(format!("gty-{}-records", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         let path = folder.join("engine.redb");
-        let volume = |name: &str| VolumeRecord {
-            name: name.to_owned(),
-            driver: local(),
-            created: Timestamp::UNIX_EPOCH,
-            labels: BTreeMap::new(),
-            options: BTreeMap::new(),
-            anonymous: false,
-            released: None,
-            owner: None,
-        };
+        let volume = |name: &str| VolumeRecord::bare(name.to_owned(), local(), Timestamp::UNIX_EPOCH);
         {
             let (records, kept) = Records::open(&path).unwrap();
             assert!(kept.volumes.is_empty());

@@ -400,7 +400,7 @@ pub struct DiskUsage {
 pub struct VolumeView {
     /// Name.
     pub name: String,
-    /// Driver: `local`.
+    /// Driver: `local`, or the name of a plug-in.
     pub driver: String,
     /// Its folder on the host.
     pub mountpoint: std::path::PathBuf,
@@ -414,6 +414,10 @@ pub struct VolumeView {
     pub anonymous: bool,
     /// When its last container let go of it, if it was created for a container.
     pub released: Option<Timestamp>,
+    /// Whether it is the same volume on all nodes.
+    pub is_global: bool,
+    /// What its plug-in says about it, if that was asked.
+    pub status: BTreeMap<String, serde_json::Value>,
 }
 
 /// The request to create a volume.

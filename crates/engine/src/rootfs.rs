@@ -31,6 +31,14 @@ pub(crate) struct Place {
     pub root: Root,
     pub path: PathBuf,
     pub writable: bool,
+    /// Keeps a volume mounted. It is dropped after the root.
+    _visit: Option<Box<dyn std::any::Any + Send + Sync>>,
+}
+
+impl Place {
+    fn new(root: Root, path: impl Into<PathBuf>, writable: bool) -> Self {
+        Self { root, path: path.into(), writable, _visit: None }
+    }
 }
 
 pub(crate) fn mount_error(error: MountError) -> Error {
@@ -82,25 +90,26 @@ fn running_root(container: &Container) -> Result<Option<Root>> {
 }
 
 /// Finds a path of the container. If it does not run, this also looks into its volumes and binds.
-pub(crate) fn place(
+pub(crate) fn place<V: Send + Sync + 'static>(
     container: &Container,
     path: &str,
     access: Access,
-    volume: impl Fn(&str) -> PathBuf,
+    volume: impl Fn(&str) -> Result<(Root, V)>,
 ) -> Result<Place> {
     let read_only = container.record().spec.security.readonly_rootfs;
     if let Some(root) = running_root(container)? {
         let on_mount = below_mount(container, path).is_some();
-        return Ok(Place { root, path: PathBuf::from(path), writable: on_mount || !read_only });
+        return Ok(Place::new(root, path, on_mount || !read_only));
     }
     if let Some((mount, rest)) = below_mount(container, path) {
         let source = match &mount.source {
             Source::Bind { path, .. } => PathBuf::from(path),
             // Containers write a volume's content, so a link in it must not lead out of it.
-            Source::Volume { name, subpath, .. } if !subpath.is_empty() => {
-                return volume_place(&Root::open(volume(name))?, Path::new(subpath), rest, mount.rw);
+            Source::Volume { name, subpath, .. } => {
+                let (root, visit) = volume(name)?;
+                let place = volume_place(&root, Path::new(subpath), rest, mount.rw)?;
+                return Ok(Place { _visit: Some(Box::new(visit)), ..place });
             }
-            Source::Volume { name, .. } => volume(name),
             // This mount exists only while the container runs.
             Source::Tmpfs { .. } | Source::Image { .. } => {
                 return Err(Error::NoSuchPath {
@@ -112,25 +121,25 @@ pub(crate) fn place(
         return host_place(&source, rest, mount.rw);
     }
     let rootfs = container.record().rootfs.clone();
-    Ok(Place { root: mount(&rootfs, access)?, path: PathBuf::from(path), writable: !read_only })
+    Ok(Place::new(mount(&rootfs, access)?, path, !read_only))
 }
 
 /// A path beneath the source of a mount, which may be a single file.
 fn host_place(source: &Path, rest: PathBuf, writable: bool) -> Result<Place> {
     if source.is_dir() {
-        return Ok(Place { root: Root::open(source)?, path: rest, writable });
+        return Ok(Place::new(Root::open(source)?, rest, writable));
     }
     let parent = source.parent().unwrap_or(Path::new("/"));
     let name = source.file_name().unwrap_or_default();
-    Ok(Place { root: Root::open(parent)?, path: PathBuf::from(name), writable })
+    Ok(Place::new(Root::open(parent)?, name, writable))
 }
 
 /// A path beneath a folder of a volume, which may be a single file.
 fn volume_place(volume: &Root, subpath: &Path, rest: PathBuf, writable: bool) -> Result<Place> {
     match volume.subroot(subpath) {
-        Ok(root) => Ok(Place { root, path: rest, writable }),
+        Ok(root) => Ok(Place::new(root, rest, writable)),
         Err(error) if error.kind() == std::io::ErrorKind::NotADirectory => {
-            Ok(Place { root: volume.try_clone()?, path: subpath.to_owned(), writable })
+            Ok(Place::new(volume.try_clone()?, subpath, writable))
         }
         Err(error) => Err(error.into()),
     }

@@ -69,6 +69,14 @@ pub(crate) fn note(dir: &Path, pid: i32) -> Result<()> {
     std::fs::write(&note, format!("{pid} {start_time}")).map_err(io("write", &note))
 }
 
+/// Records the process that a monitor has created, and listens for its end.
+pub(crate) async fn watch(dir: PathBuf, pid: i32) -> Result<Launched> {
+    let pidfd = gantry_linux::process::pidfd(pid).map_err(io("open process of", &dir))?;
+    note(&dir, pid)?;
+    let exit = monitor::connect(&dir, Subscription::EXIT).await.map_err(io("connect to monitor in", &dir))?;
+    Ok(Launched { run: Run { pid, pidfd: Arc::new(pidfd), dir, over: CancellationToken::new() }, exit })
+}
+
 /// Finds the process that is recorded in a monitor's folder, if the monitor answers.
 pub(crate) async fn find(dir: &Path) -> Option<Launched> {
     let note = std::fs::read_to_string(dir.join(PID_FILE)).ok()?;

@@ -10,7 +10,9 @@ mod driver;
 mod fill;
 mod local;
 mod locks;
+mod plugin;
 mod shared;
+mod uses;
 
 pub use collect::{Contents, VolumeStock};
 pub use driver::{Found, VolumeDriver};
@@ -23,12 +25,10 @@ use crate::filter;
 use crate::folders::tree_size;
 use crate::record::{Table, VolumeRecord};
 use crate::request::{Filters, Pruned, VolumeRequest, VolumeView};
-use gantry_linux::root::{Links, Root};
-use gantry_model::container::{ContainerMount, MountSource as Source, check_volume_name};
+use gantry_model::container::check_volume_name;
 use jiff::Timestamp;
 use locks::Locks;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
@@ -52,8 +52,6 @@ struct Inner {
     known: Mutex<HashMap<String, VolumeRecord>>,
     /// Containers that refer to a volume, including those that are being created.
     users: Mutex<Users>,
-    /// Running containers with a volume. It is mounted for the first one, and unmounted after the last.
-    mounted: Mutex<Users>,
     locks: Locks,
 }
 
@@ -75,7 +73,6 @@ impl Volumes {
             drivers: RwLock::new(BTreeMap::from([(LOCAL.to_owned(), local)])),
             known: Mutex::new(known),
             users: Mutex::default(),
-            mounted: Mutex::default(),
             locks: Locks::default(),
         };
         Self { inner: Arc::new(inner) }
@@ -87,15 +84,15 @@ impl Volumes {
         drivers.insert(name.to_owned(), driver);
     }
 
-    /// The names of all drivers.
-    pub fn drivers(&self) -> Vec<String> {
-        self.inner.drivers.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
+    fn built_in(&self, name: &str) -> Option<Arc<dyn VolumeDriver>> {
+        let name = if name.is_empty() { LOCAL } else { name };
+        self.inner.drivers.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
     }
 
-    fn driver(&self, name: &str) -> Result<Arc<dyn VolumeDriver>> {
-        let name = if name.is_empty() { LOCAL } else { name };
-        let drivers = self.inner.drivers.read().unwrap_or_else(PoisonError::into_inner);
-        drivers.get(name).cloned().ok_or_else(|| Error::NoSuchVolumeDriver(name.to_owned()))
+    /// The driver of this name. Each name that the engine does not have is that of a plug-in, which may be absent.
+    fn driver(&self, name: &str) -> Arc<dyn VolumeDriver> {
+        let context = Arc::clone(&self.inner.context);
+        self.built_in(name).unwrap_or_else(|| Arc::new(plugin::External { context, name: name.to_owned() }))
     }
 
     fn known(&self, name: &str) -> Option<VolumeRecord> {
@@ -110,15 +107,17 @@ impl Volumes {
         lock(&self.inner.known).insert(record.name.clone(), record);
     }
 
-    /// The path of a volume's content; empty if its driver is missing.
+    /// The path of a volume's content; empty if it belongs to a plug-in.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         let driver = self.known(name).map_or_else(String::new, |record| record.driver);
-        self.driver(&driver).map_or_else(|_| PathBuf::new(), |driver| driver.path(name))
+        self.driver(&driver).path(name)
     }
 
     fn view(&self, record: VolumeRecord) -> VolumeView {
         VolumeView {
-            mountpoint: self.path(&record.name),
+            mountpoint: self.driver(&record.driver).path(&record.name),
+            is_global: record.is_global,
+            status: BTreeMap::new(),
             name: record.name,
             driver: record.driver,
             created: record.created,
@@ -131,8 +130,8 @@ impl Volumes {
 
     /// Creates a volume, or returns the existing one with that name. Refuses options that differ from those
     /// of the existing one.
-    pub async fn create(&self, request: VolumeRequest) -> Result<VolumeView> {
-        self.check(&request)?;
+    pub async fn create(&self, mut request: VolumeRequest) -> Result<VolumeView> {
+        self.check(&mut request)?;
         let name = named(&request)?;
         let anonymous = request.name.as_deref().is_none_or(str::is_empty);
         let _alone = self.inner.locks.alone(&name).await;
@@ -140,8 +139,14 @@ impl Volumes {
         Ok(self.view(record))
     }
 
-    fn check(&self, request: &VolumeRequest) -> Result<()> {
-        let driver = self.driver(&request.driver)?;
+    /// Also completes the name of a plug-in.
+    fn check(&self, request: &mut VolumeRequest) -> Result<()> {
+        let Some(driver) = self.built_in(&request.driver) else {
+            // Names and options are the plug-in's matter.
+            let known = self.inner.context.config.plugins.known_as(&request.driver);
+            request.driver = known.ok_or_else(|| Error::NoSuchVolumeDriver(request.driver.clone()))?;
+            return Ok(());
+        };
         if let Some(name) = request.name.as_deref().filter(|name| !name.is_empty()) {
             check_volume_name(name).map_err(|error| parameter(error.to_string()))?;
         }
@@ -164,56 +169,53 @@ impl Volumes {
             if !request.options.is_empty() && request.options != known.options {
                 return Err(conflict("volume already exists but specified options are different".to_owned()));
             }
+            // A plug-in may have lost it, or another node has removed it.
+            self.provide(&known).await?;
             return Ok(known);
         }
-        let driver = self.driver(&request.driver)?;
+        let is_open = request.driver.is_empty() && request.options.is_empty() && !anonymous;
+        let found = if is_open { self.locate(&name).await } else { None };
+        let driver = if request.driver.is_empty() { LOCAL.to_owned() } else { request.driver };
         let mut labels = request.labels;
         if anonymous {
             labels.entry(ANONYMOUS.to_owned()).or_default();
         }
-        let record = VolumeRecord {
-            name: name.clone(),
-            driver: if request.driver.is_empty() { LOCAL.to_owned() } else { request.driver },
-            created: Timestamp::now(),
+        let mut record = VolumeRecord {
             anonymous: labels.contains_key(ANONYMOUS),
             labels,
             options: request.options,
             owner: owner.map(str::to_owned),
-            released: None,
+            ..found.unwrap_or_else(|| VolumeRecord::bare(name.clone(), driver, Timestamp::now()))
         };
-        let made = record.clone();
-        blocking("making a volume", move || driver.create(&made.name, &made.options)).await?;
+        match self.external(&record.driver) {
+            Some(external) => {
+                self.provide(&record).await?;
+                record.is_global = external.is_global().await;
+            }
+            None => self.make(&record).await?,
+        }
         self.inner.context.records.put(Table::Volumes, &name, &record).await?;
         self.know(record.clone());
         self.event("create", &record);
         Ok(record)
     }
 
-    fn event(&self, action: &str, record: &VolumeRecord) {
-        let event = Event::local("volume", action, &record.name).with("driver", &record.driver);
-        self.inner.context.publish(event);
-    }
-
-    /// Publishes that a container that starts has mounted a volume.
-    pub(crate) fn tell_of_mount(&self, name: &str, container: &str, mount: &ContainerMount) {
-        let event = self
-            .use_of("mount", name, container)
-            .with("destination", &mount.destination)
-            .with("propagation", mount.propagation.to_string())
-            .with("read/write", mount.rw.to_string());
-        self.inner.context.publish(event);
-    }
-
-    /// Publishes that a container that has ended uses its volumes no more.
-    pub(crate) fn tell_of_unmounts(&self, mounts: &[ContainerMount], container: &str) {
-        for name in mounts.iter().filter_map(volume_of) {
-            self.inner.context.publish(self.use_of("unmount", name, container));
+    /// Creates a volume that its plug-in does not have.
+    async fn provide(&self, record: &VolumeRecord) -> Result<()> {
+        match self.external(&record.driver) {
+            Some(external) if external.get(&record.name).await?.is_none() => self.make(record).await,
+            _ => Ok(()),
         }
     }
 
-    fn use_of(&self, action: &str, name: &str, container: &str) -> Event {
-        let driver = self.known(name).map_or_else(String::new, |record| record.driver);
-        Event::local("volume", action, name).with("container", container).with("driver", driver)
+    async fn make(&self, record: &VolumeRecord) -> Result<()> {
+        let (driver, record) = (self.driver(&record.driver), record.clone());
+        blocking("making a volume", move || driver.create(&record.name, &record.options)).await
+    }
+
+    fn event(&self, action: &str, record: &VolumeRecord) {
+        let event = Event::local("volume", action, &record.name).with("driver", &record.driver);
+        self.inner.context.publish(event);
     }
 
     /// Volumes that match the filters (name, label, driver, dangling), sorted by name.
@@ -235,22 +237,47 @@ impl Volumes {
         Ok(self.view(self.record(name)?))
     }
 
-    /// Removes a volume that no container refers to. With `force`, it is not an error if it does not exist.
+    /// Removes a volume that no container refers to. With `force`, it is not an error if it does not exist, and a
+    /// volume whose plug-in fails is forgotten.
     pub async fn remove(&self, name: &str, force: bool) -> Result<()> {
         let _alone = self.inner.locks.alone(name).await;
-        let record = match self.record(name) {
-            Err(_) if force => return Ok(()),
-            other => other?,
+        let record = match self.known(name) {
+            None => self.locate(name).await,
+            known => known,
+        };
+        let Some(record) = record else {
+            return if force { Ok(()) } else { Err(Error::NoSuchVolume(name.to_owned())) };
         };
         if let Some(users) = self.users().remove(name) {
             return Err(Error::VolumeInUse { name: name.to_owned(), users: users.into_iter().collect() });
         }
-        self.drop_unused(record).await
+        match self.drop_unused(record.clone()).await {
+            Err(Error::Plugin(error)) if force || self.is_lost(&record, &error).await => {
+                tracing::warn!(
+                    volume = name,
+                    error = crate::error::whole(&error),
+                    "a volume is only forgotten"
+                );
+                self.inner.context.records.remove(Table::Volumes, name).await?;
+                lock(&self.inner.known).remove(name);
+                self.event("destroy", &record);
+                Ok(())
+            }
+            other => other,
+        }
+    }
+
+    /// Whether a plug-in has refused a removal because it does not have the volume.
+    async fn is_lost(&self, record: &VolumeRecord, refusal: &gantry_plugin::Error) -> bool {
+        let Some(external) = self.external(&record.driver).filter(|_| refusal.is_refusal()) else {
+            return false;
+        };
+        matches!(external.get(&record.name).await, Ok(None))
     }
 
     /// Removes an unused volume. The caller must hold its lock.
     async fn drop_unused(&self, record: VolumeRecord) -> Result<()> {
-        let (driver, name) = (self.driver(&record.driver)?, record.name.clone());
+        let (driver, name) = (self.driver(&record.driver), record.name.clone());
         let (first, aside) = (Arc::clone(&driver), name.clone());
         // The files are set aside before the record is removed. If the process dies in between, the volume is
         // either complete or gone. Its files never appear in the next volume with this name.
@@ -272,7 +299,8 @@ impl Volumes {
         Ok(())
     }
 
-    /// Removes unused volumes: anonymous ones and, with the filter `all=true`, named ones too.
+    /// Removes unused volumes: anonymous ones and, with the filter `all=true`, named ones too. Those of plug-ins stay:
+    /// other nodes may use them.
     pub async fn prune(&self, filters: &Filters) -> Result<Pruned> {
         filter::only(filters, &["label", "label!", "all"])?;
         let all = filters.get("all").is_some_and(|v| v.iter().any(|v| v == "1" || v == "true"));
@@ -280,6 +308,7 @@ impl Volumes {
         let mut pruned = Pruned::default();
         for volume in self.list(&Filters::new())? {
             let chosen = (all || volume.anonymous)
+                && self.built_in(&volume.driver).is_some()
                 && !used.contains_key(&volume.name)
                 && filter::prunable(&volume.labels, volume.created, filters, None);
             if !chosen {
@@ -300,11 +329,12 @@ impl Volumes {
         Ok(pruned)
     }
 
-    /// All volumes, with their size and the number of containers that use them.
+    /// The volumes on this node, with their size and the number of containers that use them.
     pub async fn sizes(&self) -> Result<Vec<(VolumeView, u64, usize)>> {
         let users = self.users();
         let mut all = Vec::new();
-        for volume in self.list(&Filters::new())? {
+        for volume in self.list(&Filters::new())?.into_iter().filter(|it| self.built_in(&it.driver).is_some())
+        {
             let size = volume_size(&volume).await?;
             let count = users.get(&volume.name).map_or(0, BTreeSet::len);
             all.push((volume, size, count));
@@ -313,161 +343,18 @@ impl Volumes {
     }
 }
 
-/// The use of volumes by containers.
-impl Volumes {
-    fn users(&self) -> Users {
-        lock(&self.inner.users).clone()
-    }
-
-    /// Registers a container as a user of the volumes among its mounts.
-    pub(crate) fn hold(&self, container: &str, mounts: &[ContainerMount]) {
-        let mut users = lock(&self.inner.users);
-        for name in mounts.iter().filter_map(volume_of) {
-            users.entry(name.to_owned()).or_default().insert(container.to_owned());
-        }
-    }
-
-    /// Unregisters a container that was removed or never finished.
-    pub(crate) fn release(&self, container: &str) {
-        lock(&self.inner.users).retain(|_, containers| {
-            containers.remove(container);
-            !containers.is_empty()
-        });
-    }
-
-    /// Creates the volumes that a new container names, and fills empty ones from its image. Writes the
-    /// volumes' names to the mounts. From here on, the container counts as a user.
-    pub(crate) async fn prepare(
-        &self,
-        container: &str,
-        mounts: &mut [ContainerMount],
-        lower: &[PathBuf],
-    ) -> Result<()> {
-        for mount in mounts {
-            let Source::Volume { name, driver, options, labels, no_copy, subpath, anonymous } =
-                &mut mount.source
-            else {
-                continue;
-            };
-            let request = VolumeRequest {
-                name: Some(name.clone()),
-                driver: driver.clone(),
-                options: options.clone(),
-                labels: labels.clone(),
-            };
-            // After 404, clients would pull an image.
-            self.check(&request).map_err(|error| parameter(error.to_string()))?;
-            *name = named(&request)?;
-            let _alone = self.inner.locks.alone(name).await;
-            let owner = anonymous.then_some(container);
-            let record = self.ensure(name.clone(), request, *anonymous, owner).await?;
-            lock(&self.inner.users).entry(name.clone()).or_default().insert(container.to_owned());
-            if !*no_copy {
-                let content = fill::Content { lower, path: &mount.destination, subpath };
-                self.fill(&record, container, content).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Removes the anonymous volumes of a container whose creation failed.
-    pub(crate) async fn drop_of(&self, container: &str) {
-        let known = lock(&self.inner.known).clone();
-        for record in known.into_values().filter(|record| record.owner.as_deref() == Some(container)) {
-            if let Err(error) = self.remove(&record.name, true).await {
-                let error = error.whole();
-                tracing::warn!(volume = record.name, error, "remove a volume that nobody got");
-            }
-        }
-    }
-
-    /// Keeps an anonymous volume although its container is removed. This is written before any later record.
-    pub(crate) fn disown(&self, name: &str, used: Timestamp) {
-        let Some(record) = self.known(name).filter(|record| record.owner.is_some()) else { return };
-        let record = VolumeRecord { owner: None, released: Some(used), ..record };
-        drop(self.inner.context.records.put(Table::Volumes, name, &record));
-        self.know(record);
-    }
-
-    /// Mounts a volume for a running container. Returns the path of its content, or of a part of it. The part
-    /// is resolved beneath the volume, because containers write the content. The path refers to a descriptor,
-    /// so a container that replaces the part by a link meanwhile has no effect (CVE-2021-30465). Blocks.
-    pub(crate) fn mount(
-        &self,
-        name: &str,
-        subpath: &str,
-        container: &str,
-    ) -> Result<(PathBuf, Option<OwnedFd>)> {
-        let record = self.record(name)?;
-        self.take_over(&record)?;
-        let path = self.mount_whole(&record, container)?;
-        if subpath.is_empty() {
-            return Ok((path, None));
-        }
-        let fd = Root::open(&path)?.open_path(subpath, Links::Follow)?;
-        let named = format!("/proc/{}/fd/{}", std::process::id(), fd.as_raw_fd());
-        Ok((named.into(), Some(fd)))
-    }
-
-    fn mount_whole(&self, record: &VolumeRecord, container: &str) -> Result<PathBuf> {
-        let driver = self.driver(&record.driver)?;
-        let mut mounted = lock(&self.inner.mounted);
-        let holders = mounted.entry(record.name.clone()).or_default();
-        if holders.is_empty() {
-            driver.mount(&record.name, &record.options)?;
-        }
-        holders.insert(container.to_owned());
-        Ok(driver.path(&record.name))
-    }
-
-    /// Unregisters the run of a container. After the last one, a volume is unmounted. Blocks.
-    pub(crate) fn unmount(&self, mounts: &[ContainerMount], container: &str) {
-        for name in mounts.iter().filter_map(volume_of) {
-            self.unmount_one(name, container);
-        }
-    }
-
-    fn unmount_one(&self, name: &str, container: &str) {
-        let mut mounted = lock(&self.inner.mounted);
-        let others = mounted.get_mut(name).is_some_and(|holders| {
-            holders.remove(container);
-            !holders.is_empty()
-        });
-        if !others {
-            mounted.remove(name);
-            self.unmount_unheld(name);
-        }
-    }
-
-    fn unmount_unheld(&self, name: &str) {
-        let Ok(record) = self.record(name) else { return };
-        let done = self.driver(&record.driver).and_then(|driver| driver.unmount(name, &record.options));
-        if let Err(error) = done {
-            tracing::warn!(volume = name, error = error.whole(), "unmount volume");
-        }
-    }
-}
-
 /// Steps for opening the engine.
 impl Volumes {
     /// Makes records and drivers match, before any container needs a volume. Unreadable records and their
     /// volumes are not touched.
     pub(crate) async fn find(&self, unreadable: &BTreeSet<String>) -> Result<()> {
-        let driver = self.driver(LOCAL)?;
+        let driver = self.driver(LOCAL);
         let is_known = |name: &str| self.known(name).is_some() || unreadable.contains(name);
         for Found { name, created } in driver.found(&is_known)? {
             tracing::warn!(volume = name, "a folder without a record is taken for a volume");
-            let record = VolumeRecord {
-                driver: LOCAL.to_owned(),
-                created,
-                labels: BTreeMap::new(),
-                options: BTreeMap::new(),
-                // The engine gives names of this form to anonymous volumes.
-                anonymous: gantry_model::id::ContainerId::parse(&name).is_ok(),
-                owner: None,
-                released: None,
-                name,
-            };
+            // The engine gives names of this form to anonymous volumes.
+            let anonymous = gantry_model::id::ContainerId::parse(&name).is_ok();
+            let record = VolumeRecord { anonymous, ..VolumeRecord::bare(name, LOCAL.to_owned(), created) };
             self.inner.context.records.put(Table::Volumes, &record.name, &record).await?;
             self.know(record);
         }
@@ -476,23 +363,30 @@ impl Volumes {
 
     /// Releases volumes that only removed containers used. All containers must already be known. An anonymous
     /// volume without its container was about to be removed too, or belonged to a creation that failed.
-    pub(crate) async fn release_orphans(&self, is_container: impl Fn(&str) -> bool) {
+    pub(crate) async fn release_orphans(
+        &self,
+        is_container: impl Fn(&str) -> bool,
+        runs: impl Fn(&str) -> bool,
+    ) {
+        let user_runs = |holder: &str| holder.split(' ').next().is_some_and(&runs);
+        self.inner.context.config.plugins.debts().settle_others(plugin::HOLDER, user_runs);
         let users = self.users();
         let known = lock(&self.inner.known).clone();
         for (name, record) in known {
-            let orphan = record.owner.is_some_and(|owner| !is_container(&owner));
-            if orphan
-                && !users.contains_key(&name)
-                && let Err(error) = self.remove(&name, true).await
-            {
-                let error = error.whole();
-                tracing::warn!(volume = name, error, "remove the volume of a container that is gone");
-            }
             // A previous engine may have left it mounted without a user.
-            let mounted = lock(&self.inner.mounted);
-            if !mounted.contains_key(&name) {
-                self.unmount_unheld(&name);
+            self.unmount_one(&name, "");
+            if record.owner.is_none_or(|owner| is_container(&owner)) || users.contains_key(&name) {
+                continue;
             }
+            let (this, is_external) = (self.clone(), self.external(&record.driver).is_some());
+            let removal = async move {
+                if let Err(error) = this.remove(&name, false).await {
+                    let error = error.whole();
+                    tracing::warn!(volume = name, error, "remove the volume of a container that is gone");
+                }
+            };
+            // The engine does not wait for a plug-in while it opens.
+            if is_external { drop(tokio::spawn(removal)) } else { removal.await }
         }
     }
 }
@@ -507,13 +401,5 @@ fn named(request: &VolumeRequest) -> Result<String> {
     match request.name.as_deref() {
         None | Some("") => random_id(),
         Some(name) => Ok(name.to_owned()),
-    }
-}
-
-/// The volume of a mount, if it has one.
-fn volume_of(mount: &ContainerMount) -> Option<&str> {
-    match &mount.source {
-        Source::Volume { name, .. } => Some(name),
-        _ => None,
     }
 }

@@ -138,11 +138,11 @@ impl VolumeDriver for Shelf {
         self.folder.join(name)
     }
 
-    fn mount(&self, name: &str, _: &BTreeMap<String, String>) -> Result<()> {
-        self.note("mount", name)
+    fn mount(&self, name: &str, _: &BTreeMap<String, String>, _: &str) -> Result<gantry_plugin::Place> {
+        self.note("mount", name).map(|()| gantry_plugin::Place::of(self.path(name)))
     }
 
-    fn unmount(&self, name: &str, _: &BTreeMap<String, String>) -> Result<()> {
+    fn unmount(&self, name: &str, _: &BTreeMap<String, String>, _: &str) -> Result<()> {
         self.note("unmount", name)
     }
 

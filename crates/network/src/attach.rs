@@ -14,6 +14,7 @@ use crate::local::find;
 use crate::networks::{Inner, Networks, addresses_of, port_rules};
 use crate::options;
 use crate::overlay::vip::Before;
+use crate::plugin;
 use crate::sandbox::{Attachment, Endpoint, Sandbox, SandboxSpec};
 use crate::store::{EndpointRecord, SandboxRecord};
 use crate::text;
@@ -42,7 +43,7 @@ impl Networks {
         }
         let id = spec.id.clone();
         let (record, planned) = self.plan(spec)?;
-        match self.build(&record, &planned) {
+        match self.build(record, planned) {
             Ok(()) => self.sandbox(&id),
             Err(error) => {
                 if let Err(undo) = self.remove_sandbox(&id) {
@@ -58,14 +59,27 @@ impl Networks {
     }
 
     /// Takes addresses and ports and writes the record.
-    fn plan(&self, spec: SandboxSpec) -> Result<(SandboxRecord, Vec<Planned>)> {
-        let mut inner = self.lock();
-        if inner.sandboxes.contains_key(&spec.id) {
-            return Err(NetworkError::Refused(format!(
-                "container {} has a network sandbox already",
-                spec.id
-            )));
+    fn plan(&self, mut spec: SandboxSpec) -> Result<(SandboxRecord, Vec<Planned>)> {
+        check_is_new(&self.lock(), &spec.id)?;
+        let (id, wanted) = (spec.id.clone(), std::mem::take(&mut spec.networks));
+        let leased: Result<Vec<Attachment>> = wanted.iter().map(|it| self.lease_addresses(&id, it)).collect();
+        let planned = leased.and_then(|networks| self.plan_leased(SandboxSpec { networks, ..spec }));
+        planned.inspect_err(|_| wanted.iter().for_each(|it| self.settle_unplanned(&id, it)))
+    }
+
+    /// Gives back the addresses of an endpoint that has not come about.
+    fn settle_unplanned(&self, id: &str, wanted: &Attachment) {
+        let network = find(&self.lock(), &wanted.network).map(|local| local.network.id.clone());
+        if let Ok(network) = network
+            && !self.members(&network).iter().any(|member| member.container_id == id)
+        {
+            self.settle_endpoint(id, &network);
         }
+    }
+
+    fn plan_leased(&self, spec: SandboxSpec) -> Result<(SandboxRecord, Vec<Planned>)> {
+        let mut inner = self.lock();
+        check_is_new(&inner, &spec.id)?;
         let mut record = SandboxRecord { spec, endpoints: Vec::new(), ports: Vec::new() };
         let mut planned = Vec::new();
         let result = self
@@ -96,10 +110,9 @@ impl Networks {
     }
 
     /// Carries out the plan.
-    fn build(&self, record: &SandboxRecord, planned: &[Planned]) -> Result<()> {
-        let id = record.spec.id.as_str();
-        let needs_dns = self.needs_resolver(record);
-        let sysctls = &record.spec.sysctls;
+    fn build(&self, mut record: SandboxRecord, mut planned: Vec<Planned>) -> Result<()> {
+        let (id, sysctls) = (&record.spec.id.clone(), record.spec.sysctls.clone());
+        let needs_dns = self.needs_resolver(&record);
         let is_of_cluster = |plan: &Planned| self.overlay.network(&plan.record.endpoint.network_id).is_some();
         let has_services = planned.iter().any(is_of_cluster);
         let inside = || -> Result<Inside> {
@@ -117,7 +130,7 @@ impl Networks {
             let resolver = needs_dns.then(|| open(netfilter.as_mut())).transpose()?;
             Ok(Inside { route: socket, netfilter, resolver })
         };
-        for plan in planned {
+        for plan in &planned {
             self.ensure_overlay(plan)?;
         }
         let (netns, opened) = NetNs::create(&self.store.netns(id), inside)?;
@@ -125,14 +138,15 @@ impl Networks {
         if let Some(netfilter) = netfilter.filter(|_| has_services) {
             self.overlay.begin_sandbox(id, netfilter);
         }
-        for plan in planned {
+        self.join_plugins(&mut record, &mut planned)?;
+        for plan in &planned {
             self.plug(&netns, &mut socket, plan, &record.endpoints)?;
         }
         // The container's own settings come last. For a particular interface, they take precedence over those
         // of its network.
         let own = sysctls.iter().filter(|(name, _)| options::is_of_interface(name));
-        configure(&netns, planned.iter().flat_map(|plan| &plan.sysctls).map(|(a, b)| (a, b)).chain(own))?;
-        self.publish(&PortChange { gone: Vec::new(), new: port_rules(record) })?;
+        configure(&netns, planned.iter().flat_map(Planned::sysctls).chain(own.map(|(a, b)| (a.clone(), b))))?;
+        self.publish(&PortChange { gone: Vec::new(), new: port_rules(&record) })?;
         self.begin_names(id, resolver);
         self.update_sandbox(id)
     }
@@ -218,8 +232,12 @@ impl Networks {
                 self.host.plug_sublink(netns, parent, *kind, &endpoint.interface, mac)?;
                 *mtu
             }
+            Wiring::Plugin { .. } => {
+                plugin::move_in(&self.host, netns, &plan.record)?;
+                None
+            }
         };
-        if endpoint.address(IpFamily::V6).is_some() || plan.link_local.iter().any(IpAddr::is_ipv6) {
+        if endpoint.address(IpFamily::V6).is_some() || plan.wanted.link_local.iter().any(IpAddr::is_ipv6) {
             netns.run(|| host::allow_ipv6(&endpoint.interface))??;
         }
         let gives =
@@ -228,8 +246,9 @@ impl Networks {
         let setup = InterfaceSetup {
             interface: endpoint.interface.clone(),
             addresses,
-            link_local: plan.link_local.clone(),
+            link_local: plan.wanted.link_local.clone(),
             default_gateways: routes.filter_map(|address| address.gateway).collect(),
+            routes: plan.routes.clone(),
             mtu,
         };
         host::configure_interface(socket, &setup)
@@ -277,9 +296,14 @@ impl Networks {
     }
 
     /// Connects a running sandbox to another network.
-    pub fn connect(&self, id: &str, attachment: &Attachment) -> Result<Endpoint> {
+    pub fn connect(&self, id: &str, wanted: &Attachment) -> Result<Endpoint> {
+        let connected = self.lease_addresses(id, wanted).and_then(|leased| self.connect_leased(id, &leased));
+        connected.inspect_err(|_| self.settle_unplanned(id, wanted))
+    }
+
+    fn connect_leased(&self, id: &str, attachment: &Attachment) -> Result<Endpoint> {
         let netns = NetNs::open(&self.store.netns(id)).map_err(|_| NetworkError::NoSandbox(id.to_owned()))?;
-        let (record, planned, ports) = {
+        let (mut record, mut planned, ports) = {
             let mut inner = self.lock();
             let mut record =
                 inner.sandboxes.get(id).cloned().ok_or_else(|| NetworkError::NoSandbox(id.to_owned()))?;
@@ -302,7 +326,10 @@ impl Networks {
             inner.sandboxes.insert(id.to_owned(), record.clone());
             (record, planned, ports)
         };
-        let result = self.wire_running(&netns, &record, &planned).and_then(|()| self.publish(&ports));
+        let joined = self.join_plugins(&mut record, std::slice::from_mut(&mut planned));
+        let result = joined
+            .and_then(|()| self.wire_running(&netns, &record, &planned))
+            .and_then(|()| self.publish(&ports));
         if let Err(error) = result {
             if let Err(undo) = self.disconnect(id, &planned.record.endpoint.network_id) {
                 tracing::warn!(
@@ -321,7 +348,7 @@ impl Networks {
         let mut socket = netns.run(Socket::route)?.map_err(kernel("of a sandbox"))?;
         self.plug(netns, &mut socket, planned, &record.endpoints)?;
         set_default_routes(&mut socket, record)?;
-        configure(netns, planned.sysctls.iter().map(|(name, value)| (name, value)))?;
+        configure(netns, planned.sysctls())?;
         self.tell_names(&record.spec.id)?;
         self.update_sandbox(&record.spec.id)
     }
@@ -376,7 +403,8 @@ impl Networks {
             inner.sandboxes.insert(id.to_owned(), record.clone());
             (record, gone)
         };
-        unwire(&netns, &record, std::slice::from_ref(&gone.endpoint.interface))?;
+        self.unwire(&netns, &record, std::slice::from_ref(&gone))?;
+        self.settle_endpoint(id, &gone.endpoint.network_id);
         let ports = {
             let mut inner = self.lock();
             let mut record = inner.sandboxes.get(id).cloned().unwrap_or(record);
@@ -405,8 +433,7 @@ impl Networks {
                 .iter()
                 .any(|e| asked.network == e.endpoint.network_id || asked.network == e.endpoint.network_name)
         });
-        let interfaces: Vec<String> = leaving.iter().map(|e| e.endpoint.interface.clone()).collect();
-        unwire(netns, record, &interfaces)?;
+        self.unwire(netns, record, &leaving)?;
         self.forget_addresses(leaving.iter().flat_map(|e| e.endpoint.ips()).collect());
         self.store.keep_sandbox(record)
     }
@@ -436,6 +463,7 @@ impl Networks {
         let addresses: Vec<IpAddr> = addresses_of(&record).map(|e| e.address).collect();
         let overlay = record.endpoints.iter().any(|e| self.overlay.network(&e.endpoint.network_id).is_some());
         give_back(&mut self.lock(), &record);
+        record.endpoints.iter().for_each(|e| self.settle_endpoint(id, &e.endpoint.network_id));
         if !ports.is_empty() || overlay {
             self.forget_addresses(addresses);
         }
@@ -464,12 +492,21 @@ impl Networks {
             }
             Ok(())
         })?;
-        let inner: Vec<String> = inner.into_iter().map(|e| e.endpoint.interface.clone()).collect();
+        let inner: Vec<EndpointRecord> = inner.into_iter().cloned().collect();
         match NetNs::open(&self.store.netns(&record.spec.id)) {
             // Two links of one parent can't have the same address.
-            Ok(netns) if !inner.is_empty() => unwire(&netns, record, &inner),
+            Ok(netns) if !inner.is_empty() => self.unwire(&netns, record, &inner),
             _ => Ok(()),
         }
+    }
+
+    /// Removes interfaces of a running sandbox. It is not an error if some no longer exist.
+    fn unwire(&self, netns: &NetNs, record: &SandboxRecord, gone: &[EndpointRecord]) -> Result<()> {
+        plugin::lend_back(&self.host, netns, gone)?;
+        let interfaces: Vec<String> = gone.iter().map(|e| e.endpoint.interface.clone()).collect();
+        let mut socket = netns.run(Socket::route)?.map_err(kernel("of a sandbox"))?;
+        socket.delete_links(&interfaces).map_err(kernel("of a sandbox"))?;
+        set_default_routes(&mut socket, record)
     }
 
     /// Removes every sandbox that `keep` rejects: those of containers that ended while the daemon was not
@@ -507,20 +544,20 @@ fn set_default_routes(socket: &mut Socket, record: &SandboxRecord) -> Result<()>
 }
 
 /// Writes settings of existing interfaces.
-fn configure<'a>(netns: &NetNs, settings: impl Iterator<Item = (&'a String, &'a String)>) -> Result<()> {
+fn configure<'a>(netns: &NetNs, settings: impl Iterator<Item = (String, &'a String)>) -> Result<()> {
     let settings: Vec<_> = settings.collect();
     if settings.is_empty() {
         return Ok(());
     }
-    netns.run(|| settings.into_iter().try_for_each(|(name, value)| sysctl::write(name, value)))??;
+    netns.run(|| settings.into_iter().try_for_each(|(name, value)| sysctl::write(&name, value)))??;
     Ok(())
 }
 
-/// Removes interfaces of a running sandbox. It is not an error if some no longer exist.
-fn unwire(netns: &NetNs, record: &SandboxRecord, interfaces: &[String]) -> Result<()> {
-    let mut socket = netns.run(Socket::route)?.map_err(kernel("of a sandbox"))?;
-    socket.delete_links(interfaces).map_err(kernel("of a sandbox"))?;
-    set_default_routes(&mut socket, record)
+fn check_is_new(inner: &Inner, id: &str) -> Result<()> {
+    match inner.sandboxes.contains_key(id) {
+        true => Err(NetworkError::Refused(format!("container {id} has a network sandbox already"))),
+        false => Ok(()),
+    }
 }
 
 /// In a container with several networks, requests from the mesh may arrive on another interface than the one

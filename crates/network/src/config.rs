@@ -54,6 +54,8 @@ pub struct NetworkConfig {
     /// Command that starts the resolver process (`--dir FOLDER` is appended), such as
     /// `[/proc/self/exe, resolver]`; `None`: containers get the node's DNS servers only.
     pub resolver: Option<Vec<OsString>>,
+    /// The plug-ins of the node.
+    pub plugins: gantry_plugin::Plugins,
 }
 
 impl NetworkConfig {
@@ -80,6 +82,7 @@ impl NetworkConfig {
             probe_port: 7946,
             table: "gantry".to_owned(),
             resolver: None,
+            plugins: gantry_plugin::Plugins::default(),
         }
     }
 }

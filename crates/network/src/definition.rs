@@ -3,6 +3,7 @@
 
 use crate::error::{NetworkError, Result};
 use crate::options;
+use crate::plugin::{DEFAULT_IPAM, NULL_IPAM};
 use gantry_model::network::{IpamConfig, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use std::net::IpAddr;
@@ -126,8 +127,11 @@ pub fn complete_families(spec: &mut NetworkSpec) -> Result<()> {
 
 /// Refuses settings that would have no effect.
 pub fn check_supported(spec: &NetworkSpec) -> Result<()> {
-    if spec.ipam.driver != "default" {
-        return Err(NetworkError::UnknownDriver(spec.ipam.driver.clone()));
+    if spec.ipam.driver == NULL_IPAM && !spec.config_only && crate::drivers::find(&spec.driver).is_ok() {
+        return Err(invalid(format!(
+            "a {} network needs addresses: the IPAM driver null is for plugins",
+            spec.driver
+        )));
     }
     options::check(spec)
 }
@@ -137,6 +141,9 @@ pub fn check_foreign(spec: &NetworkSpec) -> Result<()> {
     check_name(&spec.name)?;
     check_new(spec)?;
     if spec.config_from.is_none() {
+        if spec.ipam.driver != DEFAULT_IPAM {
+            return Err(NetworkError::UnknownDriver(spec.ipam.driver.clone()));
+        }
         check_supported(spec)?;
     }
     if !spec.config_only {

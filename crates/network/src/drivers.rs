@@ -1,6 +1,7 @@
 //! Network drivers: how the containers of a network are connected on this node. A driver is chosen by its name.
 
 mod bridge;
+mod external;
 mod plain;
 mod sublinks;
 
@@ -107,6 +108,8 @@ pub(crate) enum Wiring {
     Veth { bridge: String, mtu: Option<u32>, port: Port },
     /// By a link on top of a link of this node.
     Sublink { parent: String, kind: Sublink, mtu: Option<u32> },
+    /// By a link that the plug-in of this name makes.
+    Plugin { driver: String },
     /// Not at all.
     Nothing,
 }
@@ -121,11 +124,16 @@ const DRIVERS: [(&str, &dyn NetworkDriver); 6] = [
     ("none", &Plain::Null),
 ];
 
-/// The driver of this name. Networks that name none are bridges.
+/// The built-in driver of this name. Networks that name none are bridges.
 pub(crate) fn find(name: &str) -> Result<&'static dyn NetworkDriver> {
     let wanted = if name.is_empty() { "bridge" } else { name };
     let found = DRIVERS.into_iter().find(|(name, _)| *name == wanted);
     found.map(|(_, driver)| driver).ok_or_else(|| NetworkError::UnknownDriver(name.to_owned()))
+}
+
+/// The driver of this name. Each name that is not built in is that of a plug-in, which may be absent.
+pub(crate) fn named(name: &str) -> &'static dyn NetworkDriver {
+    find(name).unwrap_or(&external::Driver)
 }
 
 /// Reads a completed specification.
@@ -133,7 +141,7 @@ pub(crate) fn read(spec: &NetworkSpec, default_link: &str) -> Result<Arc<dyn Loc
     if spec.config_only {
         return Ok(Arc::new(Template { name: spec.name.clone() }));
     }
-    find(&spec.driver)?.read(spec, default_link)
+    named(&spec.driver).read(spec, default_link)
 }
 
 /// The options of a request that have no effect here, as a sentence for the user.
@@ -141,7 +149,8 @@ pub fn ignored(spec: &NetworkSpec) -> Option<String> {
     let known = match spec.driver.as_str() {
         // The cluster makes these networks.
         "overlay" => &[options::MTU, "encrypted"],
-        name => find(name).map_or(&[][..], NetworkDriver::options),
+        // A plug-in gets all options.
+        name => find(name).ok()?.options(),
     };
     options::ignored(spec, known)
 }
@@ -174,7 +183,6 @@ mod tests {
             refused(&|s| s.options.extend([(options::BRIDGE_NAME.to_owned(), "a/b".to_owned())]))
                 .contains("a/b")
         );
-        assert!(refused(&|s| s.driver = "weave".into()).contains("weave"));
         assert!(refused(&|s| s.ipam.config[0].subnet = "10.1.2.3/32".into()).contains("10.1.2.3/32"));
         let without = |s: &mut NetworkSpec| s.enable_ipv6 = Some(true);
         assert!(refused(&without).contains("no IPv6 subnet"));

@@ -20,10 +20,17 @@ use std::net::IpAddr;
 pub(crate) struct Planned {
     pub record: EndpointRecord,
     pub wiring: Wiring,
-    /// Additional link-local addresses.
-    pub link_local: Vec<IpAddr>,
+    pub wanted: Attachment,
+    /// A plug-in's routes: destinations, with their next hops.
+    pub routes: Vec<(Subnet, Option<IpAddr>)>,
+}
+
+impl Planned {
     /// Settings of the interface: names below /proc/sys, with their values.
-    pub sysctls: Vec<(String, String)>,
+    pub fn sysctls(&self) -> impl Iterator<Item = (String, &String)> {
+        let interface = &self.record.endpoint.interface;
+        self.wanted.sysctls.iter().map(|(name, value)| (options::sysctl_of(name, interface), value))
+    }
 }
 
 /// The changes to the published ports in the table after a container's networks have changed.
@@ -242,17 +249,14 @@ fn way_in(inner: &Inner, record: &SandboxRecord) -> Option<WayIn> {
 fn finish_plan(endpoint: Endpoint, wiring: Wiring, wanted: &Attachment) -> Planned {
     let link = match wiring {
         Wiring::Veth { .. } => format!("veth{}", endpoint.id.get(..8).unwrap_or_default()),
-        Wiring::Sublink { .. } | Wiring::Nothing => String::new(),
+        Wiring::Sublink { .. } | Wiring::Plugin { .. } | Wiring::Nothing => String::new(),
     };
-    let sysctl =
-        |(name, value): &(String, String)| (options::sysctl_of(name, &endpoint.interface), value.clone());
-    let sysctls = wanted.sysctls.iter().map(sysctl).collect();
-    let record = EndpointRecord { endpoint, link, leaving: false };
-    Planned { record, wiring, link_local: wanted.link_local.clone(), sysctls }
+    let record = EndpointRecord { endpoint, link, lent: String::new(), leaving: false };
+    Planned { record, wiring, wanted: wanted.clone(), routes: Vec::new() }
 }
 
 /// The requested name of an interface, or the next one that is free and not requested for another.
-fn interface(record: &SandboxRecord, wanted: &Attachment, prefix: &str) -> Result<String> {
+pub(crate) fn interface(record: &SandboxRecord, wanted: &Attachment, prefix: &str) -> Result<String> {
     let taken = |name: &str| record.endpoints.iter().any(|e| e.endpoint.interface == name);
     if let Some(name) = &wanted.interface {
         return if taken(name) {
@@ -334,7 +338,7 @@ fn take_address(pool: &mut Addresses, wanted: &Attachment, network: &str) -> Res
 fn mac(wanted: &Attachment, address: Option<IpAddr>, wiring: &Wiring) -> Result<String> {
     let shares_parents = matches!(wiring, Wiring::Sublink { kind: Sublink::Ipvlan { .. }, .. });
     match wanted.mac.as_deref().filter(|text| !text.is_empty()) {
-        None if shares_parents => Ok(String::new()),
+        None if shares_parents || matches!(wiring, Wiring::Plugin { .. }) => Ok(String::new()),
         Some(text) if shares_parents => Err(NetworkError::Invalid(format!(
             "invalid MAC address {text}: in an ipvlan network containers have that of the parent link"
         ))),

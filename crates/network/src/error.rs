@@ -54,6 +54,9 @@ pub enum NetworkError {
     /// The driver is unknown.
     #[error("could not find plugin {0} in v1 plugin registry: plugin not found")]
     UnknownDriver(String),
+    /// A plug-in cannot be used.
+    #[error(transparent)]
+    Plugin(#[from] gantry_plugin::Error),
     /// The subnet overlaps with another.
     #[error(
         "invalid pool request: Pool overlaps with other one on this address space: {subnet} overlaps with {other}"
@@ -192,6 +195,7 @@ impl NetworkError {
             | Self::File { .. }
             | Self::Format { .. }
             | Self::Resolver { .. }
+            | Self::Plugin(_)
             | Self::Random(_) => ErrorKind::Internal,
         }
     }

@@ -502,6 +502,12 @@ pub fn configure_interface(socket: &mut Socket, setup: &InterfaceSetup) -> Resul
     let link_local = setup.link_local.iter();
     batch.extend(link_local.map(|ip| address(&Subnet::new(*ip, if ip.is_ipv4() { 16 } else { 64 }))));
     batch.push(change(link.index, Change { up: Some(true), mtu: setup.mtu, ..Change::default() }));
+    // Routes without a next hop come first, because they may lead to the gateways of the others.
+    let (direct, indirect): (Vec<_>, Vec<_>) =
+        setup.routes.iter().partition(|(_, gateway)| gateway.is_none());
+    for (to, gateway) in direct.into_iter().chain(indirect) {
+        batch.push(Route { gateway, ..Route::on_link(to.address(), to.prefix(), link.index) }.add());
+    }
     batch.extend(setup.default_gateways.iter().map(|gateway| default_route(*gateway, link.index).add()));
     let refused = socket.batch(batch).map_err(kernel(object))?;
     first(refused).map_err(kernel(object))
@@ -516,6 +522,8 @@ pub struct InterfaceSetup {
     pub addresses: Vec<Subnet>,
     /// Additional link-local addresses.
     pub link_local: Vec<IpAddr>,
+    /// Other routes: destinations, with their next hops.
+    pub routes: Vec<(Subnet, Option<IpAddr>)>,
     /// Default routes.
     pub default_gateways: Vec<IpAddr>,
     /// MTU, if it differs from the one with which the link was created.

@@ -7,6 +7,7 @@ use crate::error::{NetworkError, Result};
 use crate::ipam;
 use crate::networks::{Inner, Local, Networks, bridge_link, random_id};
 use crate::options;
+use crate::plugin::{DEFAULT_IPAM, NULL_IPAM};
 use gantry_model::network::{IpamConfig, Network, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_model::subnet::unique_local;
@@ -82,39 +83,60 @@ impl Networks {
     }
 
     /// `used` are the subnets of the host that it must leave alone.
-    fn make(&self, id: String, created: String, mut spec: NetworkSpec, used: &[Subnet]) -> Result<Network> {
-        let _alone = self.definitions.lock().unwrap_or_else(PoisonError::into_inner);
-        let local = {
-            let mut inner = self.lock();
-            if inner.networks.values().any(|local| local.network.spec.name == spec.name) {
-                return Err(NetworkError::NameTaken(spec.name));
-            }
-            follow_template(&inner, &mut spec)?;
-            self.complete(&inner, &id, &mut spec, used)?;
-            let network = Network { id: id.clone(), created, spec };
-            let local = Local::new(network, &bridge_link(&id))?;
-            if !local.network.spec.config_only && !drivers::find(&local.network.spec.driver)?.has_addresses()
-            {
-                return Err(NetworkError::Refused(format!(
-                    "only one instance of \"{}\" network is allowed",
-                    local.network.spec.driver
-                )));
-            }
-            check_link(&inner, &local)?;
-            local.driven.check(&self.host)?;
-            inner.networks.insert(id.clone(), local.clone());
-            local
-        };
-        let made =
-            self.ensure_links(&local).and_then(|()| self.keep_networks()).and_then(|()| self.refresh_table());
-        if let Err(error) = made {
-            self.lock().networks.remove(&id);
+    fn make(&self, id: String, created: String, spec: NetworkSpec, used: &[Subnet]) -> Result<Network> {
+        let made = self.make_with_plugins(Network { id: id.clone(), created, spec }, used);
+        if made.is_err() && !self.lock().networks.contains_key(&id) {
+            self.settle_network(&id);
+        }
+        made
+    }
+
+    /// Plug-ins are asked while no lock is held.
+    fn make_with_plugins(&self, mut network: Network, used: &[Subnet]) -> Result<Network> {
+        let spec = &mut network.spec;
+        check_name_is_free(&self.lock(), &spec.name)?;
+        follow_template(&self.lock(), spec)?;
+        definition::complete_families(spec)?;
+        let plugin = if spec.config_only { None } else { self.driver_plugin(&spec.driver)? };
+        self.lease_pools(&network.id, spec)?;
+        let mut alone = self.definitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let local = self.define(network, used)?;
+        let mut made = Ok(());
+        if let Some(plugin) = plugin {
+            drop(alone);
+            made = self.create_at(&plugin, &local);
+            alone = self.definitions.lock().unwrap_or_else(PoisonError::into_inner);
+        }
+        let made = made.and_then(|()| self.ensure_links(&local));
+        if let Err(error) = made.and_then(|()| self.keep_networks()).and_then(|()| self.refresh_table()) {
+            self.lock().networks.remove(&local.network.id);
             self.remove_links(&local);
             // The user needs the error that stopped the creation, not a later one.
             let _ = self.keep_networks();
             return Err(error);
         }
+        drop(alone);
         Ok(local.network)
+    }
+
+    /// Completes and checks a new network, and takes its name and its subnets.
+    fn define(&self, mut network: Network, used: &[Subnet]) -> Result<Local> {
+        let mut inner = self.lock();
+        check_name_is_free(&inner, &network.spec.name)?;
+        self.complete(&inner, &network.id, &mut network.spec, used)?;
+        let link = bridge_link(&network.id);
+        let local = Local::new(network, &link)?;
+        let spec = &local.network.spec;
+        if !spec.config_only && !drivers::named(&spec.driver).has_addresses() {
+            return Err(NetworkError::Refused(format!(
+                "only one instance of \"{}\" network is allowed",
+                spec.driver
+            )));
+        }
+        check_link(&inner, &local)?;
+        local.driven.check(&self.host)?;
+        inner.networks.insert(local.network.id.clone(), local.clone());
+        Ok(local)
     }
 
     /// Gives the default network these subnets, in place of those of the same families. No container may run in it.
@@ -189,6 +211,10 @@ impl Networks {
 
     /// Removes a network that no running container uses.
     pub fn remove(&self, reference: &str) -> Result<Network> {
+        self.undefine(reference).inspect(|network| self.settle_network(&network.id))
+    }
+
+    fn undefine(&self, reference: &str) -> Result<Network> {
         let _alone = self.definitions.lock().unwrap_or_else(PoisonError::into_inner);
         let local = {
             let mut inner = self.lock();
@@ -347,14 +373,14 @@ impl Networks {
         }
         definition::complete_families(spec)?;
         if spec.ipam.driver.is_empty() {
-            spec.ipam.driver = "default".into();
+            spec.ipam.driver = DEFAULT_IPAM.into();
         }
         definition::check_supported(spec)?;
         if spec.config_only {
             return Ok(());
         }
-        let driver = drivers::find(&spec.driver)?;
-        if !driver.has_addresses() {
+        let driver = drivers::named(&spec.driver);
+        if !driver.has_addresses() || spec.ipam.driver == NULL_IPAM {
             return Ok(());
         }
         let taken = self.taken(inner);
@@ -411,7 +437,7 @@ impl Networks {
         if let Some(other) = taken.iter().find(|other| other.overlaps(subnet)) {
             return Err(overlap(format!("network {other}")));
         }
-        let may_share = drivers::find(&spec.driver)?.shares_subnets();
+        let may_share = drivers::named(&spec.driver).shares_subnets();
         let link = spec.options.get("com.docker.network.bridge.name");
         let own = link.is_some_and(|link| self.link_has(link, subnet));
         match used.iter().find(|other| other.overlaps(subnet)) {
@@ -424,6 +450,13 @@ impl Networks {
         let Ok(Some(link)) = self.host.link(name) else { return false };
         let addresses = self.host.route("addresses", |socket| socket.addresses()).unwrap_or_default();
         addresses.iter().any(|a| a.link == link.index && Subnet::new(a.ip, a.prefix).network() == subnet)
+    }
+}
+
+fn check_name_is_free(inner: &Inner, name: &str) -> Result<()> {
+    match inner.networks.values().any(|local| local.network.spec.name == name) {
+        true => Err(NetworkError::NameTaken(name.to_owned())),
+        false => Ok(()),
     }
 }
 

@@ -169,6 +169,7 @@ impl Networks {
     fn recover(&self) -> Result<()> {
         self.load_networks()?;
         self.load_sandboxes()?;
+        self.settle_strays();
         for name in self.store.netns_ids()? {
             if !self.lock().sandboxes.contains_key(&name) {
                 netns::delete(&self.store.netns(&name))?;

@@ -66,6 +66,9 @@ pub struct Attachment {
     pub interface: Option<String>,
     /// Settings of the interface, as [`crate::options::endpoint`] reads them.
     pub sysctls: Vec<(String, String)>,
+    /// The user's options, for a plug-in.
+    #[serde(skip)]
+    pub options: BTreeMap<String, String>,
 }
 
 /// Settings of `--dns`, `--dns-search`, `--dns-option`.

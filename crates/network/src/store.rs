@@ -52,6 +52,9 @@ pub struct EndpointRecord {
     pub endpoint: Endpoint,
     /// The node's end of the veth pair; empty for macvlan.
     pub link: String,
+    /// The name that a plug-in's link had on the node, and gets back.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub lent: String,
     /// Whether it is being removed. This is set only in the file, for the case that the process is killed
     /// during the removal.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

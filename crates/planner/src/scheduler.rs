@@ -16,6 +16,8 @@ mod tree;
 
 pub use filter::runs_platform;
 
+pub(crate) use filter::is_named;
+
 use crate::allocator::Joining;
 use crate::draft::Draft;
 use crate::lease::predecessor;

@@ -4,6 +4,7 @@ use crate::address::{Address, Connection};
 use crate::error::{Error, Failure, Result};
 use crate::kind::Kind;
 use bytes::Bytes;
+use gantry_linux::root::{Root, RootError};
 use gantry_model::json;
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
@@ -51,12 +52,12 @@ pub struct Managed {
     pub rootfs: PathBuf,
     /// The folder whose mounts reach the host: its path inside, and on the host.
     pub propagated: Option<(PathBuf, PathBuf)>,
-    /// Its first process; `None` while it is disabled.
+    /// Its first process, or 0 before that exists; `None` while it is disabled.
     pub pid: Option<i32>,
 }
 
 /// A path of a plug-in, on the host. A managed plug-in writes everything beneath `root`, so `inside` must be resolved
-/// beneath it ([`gantry_linux::root::Root`]).
+/// beneath it ([`Place::open`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
     /// A folder of the host.
@@ -75,6 +76,19 @@ pub struct Nothing {}
 struct Complaint {
     err: String,
     error: String,
+}
+
+impl Place {
+    /// A folder of the host.
+    pub fn of(root: PathBuf) -> Self {
+        Self { root, inside: PathBuf::new() }
+    }
+
+    /// Opens the folder. No link leads out of `root`.
+    pub fn open(&self) -> Result<Root, RootError> {
+        let root = Root::open(&self.root)?;
+        if self.inside.as_os_str().is_empty() { Ok(root) } else { root.subroot(&self.inside) }
+    }
 }
 
 impl Managed {

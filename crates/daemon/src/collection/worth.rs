@@ -130,6 +130,8 @@ mod tests {
             name: "a".repeat(64),
             driver: "local".to_owned(),
             mountpoint: "/nowhere".into(),
+            is_global: false,
+            status: BTreeMap::new(),
             created,
             labels: BTreeMap::new(),
             options: BTreeMap::new(),

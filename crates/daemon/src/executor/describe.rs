@@ -1,9 +1,11 @@
 //! This node's description for the managers.
 
 use crate::host::Host;
+use gantry_engine::Engine;
 use gantry_model::node::{
     EngineDescription, EnginePlugin, NodeDescription, NodePlatform, NodeResources, TlsInfo,
 };
+use gantry_plugin::Kind;
 use std::collections::BTreeMap;
 
 /// The parts of the description that do not change while the daemon runs.
@@ -19,20 +21,18 @@ pub struct Description {
 
 impl Description {
     /// The description in the cluster's form, with the names of the node's devices.
-    pub fn node(&self, devices: Vec<String>) -> NodeDescription {
+    pub fn node(&self, engine: &Engine, devices: Vec<String>) -> NodeDescription {
         let labels: BTreeMap<String, String> = self
             .labels
             .iter()
             .filter_map(|label| label.split_once('='))
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
-        let kinds = [
-            ("Log", ["json-file", "local", "none"].as_slice()),
-            ("Network", &["bridge", "host", "ipvlan", "macvlan", "null", "overlay"]),
-            ("Volume", &["local"]),
-        ];
-        let plugins = kinds.iter().flat_map(|(kind, names)| {
-            names.iter().map(|name| EnginePlugin { r#type: (*kind).to_owned(), name: (*name).to_owned() })
+        let kinds = [("Log", Kind::Log), ("Network", Kind::Network), ("Volume", Kind::Volume)];
+        let plugins = kinds.into_iter().flat_map(|(word, kind)| {
+            crate::drivers::names(engine, kind)
+                .into_iter()
+                .map(|name| EnginePlugin { r#type: word.to_owned(), name })
         });
         let cpus = i64::try_from(self.host.cpus).unwrap_or(i64::MAX);
         NodeDescription {

@@ -8,7 +8,7 @@ mod artifact;
 mod filter;
 mod manifests;
 mod search;
-mod transfer;
+pub(super) mod transfer;
 
 use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Reply, stream};

@@ -16,13 +16,15 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/volumes", get(list))
         .route("/volumes/create", post(create))
         .route("/volumes/prune", post(prune))
-        .route("/volumes/{name}", get(inspect).delete(remove).put(update))
+        // The volumes of plug-ins may have slashes in their names.
+        .route("/volumes/{*name}", get(inspect).delete(remove).put(update))
 }
 
 async fn list(daemon: Shared, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&["dangling", "driver", "label", "name"])?;
-    let found = daemon.engine.volumes.list(&filters.to_lists())?;
-    stream::json(&VolumeList { volumes: found.iter().map(info).collect(), warnings: None })
+    let (found, warnings) = daemon.engine.volumes.list_all(&filters.to_lists()).await?;
+    let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
+    stream::json(&VolumeList { volumes: found.iter().map(info).collect(), warnings })
 }
 
 async fn create(daemon: Shared, Json(body): Json<VolumeCreateBody>) -> Reply {
@@ -40,7 +42,7 @@ async fn create(daemon: Shared, Json(body): Json<VolumeCreateBody>) -> Reply {
 }
 
 async fn inspect(daemon: Shared, Path(name): Path<String>) -> Reply {
-    stream::json(&info(&daemon.engine.volumes.get(&name)?))
+    stream::json(&info(&daemon.engine.volumes.inspect(&name).await?))
 }
 
 /// Only cluster volumes can be changed.
@@ -81,7 +83,8 @@ pub(super) fn info(volume: &VolumeView) -> VolumeInfo {
         mountpoint: volume.mountpoint.to_string_lossy().into_owned(),
         name: volume.name.clone(),
         options: some(&volume.options),
-        scope: "local".to_owned(),
+        scope: if volume.is_global { "global" } else { "local" }.to_owned(),
+        status: volume.status.clone(),
         usage_data: None,
     }
 }

@@ -1,5 +1,7 @@
 //! Finds out whether the client has read everything that was sent.
 
+use rustls::pki_types::CertificateDer;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::server::TlsStream;
@@ -21,6 +23,32 @@ impl Caller {
     /// The process that opened a connection.
     pub fn of(stream: &UnixStream) -> Option<Self> {
         stream.peer_cred().ok()?.pid().map(Self)
+    }
+}
+
+/// Who is at the other end of a connection. Handlers find it among the request's extensions.
+#[derive(Debug, Clone)]
+pub enum Client {
+    /// A process of this machine, if the kernel says which.
+    Local(Option<Caller>),
+    /// Somebody with these certificates, the own one first.
+    Tls(Arc<[CertificateDer<'static>]>),
+    /// A client of a manager or of the panel, or the daemon itself.
+    Cluster,
+}
+
+impl Client {
+    /// The client that has shown its certificates in a handshake.
+    pub fn of_tls(stream: &TlsStream<TcpStream>) -> Self {
+        Self::Tls(stream.get_ref().1.peer_certificates().unwrap_or_default().into())
+    }
+
+    /// Marks a request as this client's.
+    pub fn mark<B>(&self, request: &mut http::Request<B>) {
+        if let Self::Local(Some(caller)) = self {
+            request.extensions_mut().insert(*caller);
+        }
+        request.extensions_mut().insert(self.clone());
     }
 }
 

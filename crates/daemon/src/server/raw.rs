@@ -2,7 +2,7 @@
 //! stdio.
 
 use super::head::Head;
-use super::peer::{Peer, wait_until_read};
+use super::peer::{Client, Peer, wait_until_read};
 use super::prefixed::Prefixed;
 use super::service::handle;
 use crate::http::hijack::{RawSlot, Session};
@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 const LIMIT: usize = 64 << 10;
 
 /// Serves one request, and the session that results from it.
-pub async fn serve<C>(head: Box<Head>, mut stream: C, router: Router)
+pub async fn serve<C>(head: Box<Head>, mut stream: C, client: Client, router: Router)
 where
     C: AsyncRead + AsyncWrite + Peer + Unpin + Send + 'static,
 {
@@ -36,6 +36,7 @@ where
     *request.method_mut() = method;
     *request.uri_mut() = uri;
     *request.headers_mut() = headers;
+    client.mark(&mut request);
     let (slot, session) = RawSlot::new();
     request.extensions_mut().insert(slot);
     let response = handle(router, request).await;
@@ -81,7 +82,10 @@ where
         head.extend_from_slice(value.as_bytes());
         head.extend_from_slice(b"\r\n");
     }
-    if let Ok(session) = session.try_recv() {
+    // An authorization plug-in may have replaced the answer of a session by a refusal.
+    if parts.status.is_success()
+        && let Ok(session) = session.try_recv()
+    {
         head.extend_from_slice(b"\r\n");
         stream.write_all(&head).await?;
         stream.flush().await?;
@@ -118,7 +122,7 @@ mod tests {
         let (here, mut there) = UnixStream::pair().unwrap();
         let (headers, rest) = (http::HeaderMap::new(), Bytes::new());
         let head = Head { method: http::Method::POST, uri: path.parse().unwrap(), headers, rest };
-        tokio::spawn(serve(Box::new(head), here, router));
+        tokio::spawn(serve(Box::new(head), here, Client::Local(None), router));
         let mut text = String::new();
         there.read_to_string(&mut text).await.unwrap();
         text.to_ascii_lowercase()

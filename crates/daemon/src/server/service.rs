@@ -1,6 +1,7 @@
 //! Passes one request through the router. Removes the version prefix, and adds server and API version to
 //! every answer.
 
+use crate::authorization::VersionPrefix;
 use crate::http::ApiError;
 use axum::Router;
 use axum::body::Body;
@@ -13,6 +14,7 @@ use tower::ServiceExt;
 pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
     let (named, path) = version::split_path(request.uri().path());
     let checked = named.map_or(Ok(MAX), version::ApiVersion::check);
+    let prefix = VersionPrefix(named.map(|version| format!("/v{version}")).unwrap_or_default());
     let path = path.to_owned();
     tracing::debug!(method = %request.method(), path = %request.uri().path(), "request");
     let mut response = match checked {
@@ -21,6 +23,7 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
         }
         Ok(spoken) => {
             request.extensions_mut().insert(spoken);
+            request.extensions_mut().insert(prefix);
             match rewrite(request.uri(), &path) {
                 Ok(uri) => {
                     *request.uri_mut() = uri;

@@ -71,6 +71,12 @@ Registries
       --registry-listen ADDRESS    Serve Gantry's own registry from <data-root>/registry; with its flags (see
                                    `gantry registry --help`), --registry-tls-cert, --registry-htpasswd and so on
 
+Plug-ins (docs/plugins.md)
+      --authorization-plugin NAME  Ask this plug-in about each request and each answer, repeatable
+      --plugin-dir DIR             Has sockets and specification files of plug-ins; repeatable (default /etc/gantry/plugins,
+                                   /run/docker/plugins, /etc/docker/plugins, /usr/lib/docker/plugins)
+      --plugin-timeout SECONDS     How long a plug-in may take for an answer (default 120)
+
 The front door (docs/front-door.md)
       --front-listen ADDRESS       Where the router takes requests for services with a host name (default [::]:80), or off
       --front-tls-listen ADDRESS   The same with TLS (default [::]:443)
@@ -134,12 +140,13 @@ const SWITCHES: [&str; 25] = [
 ];
 
 /// Flags whose key in daemon.json has another name (mostly the plural).
-const RENAMED: [(&str, &str); 20] = [
+const RENAMED: [(&str, &str); 21] = [
     ("alert-webhook", "alert-webhooks"),
     ("authorization-plugin", "authorization-plugins"),
     ("cdi-spec-dir", "cdi-spec-dirs"),
     ("containerd-plugins-namespace", "containerd-plugin-namespace"),
     ("default-network-opt", "default-network-opts"),
+    ("plugin-dir", "plugin-dirs"),
     ("exec-opt", "exec-opts"),
     ("feature", "features"),
     ("host-gateway-ip", "host-gateway-ips"),

@@ -7,6 +7,7 @@ use gantry_engine::{EngineConfig, RuntimeEntry, RuntimeKind};
 use gantry_model::container::{Dns, Ulimit};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_network::{AddressPool, NetworkConfig};
+use gantry_plugin::PluginsConfig;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -68,6 +69,16 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
     }
     config.default_stop_timeout = settings.stop_timeout.unwrap_or(config.default_stop_timeout);
     Ok(config)
+}
+
+/// Where plug-ins are, and how long they may take.
+pub(super) fn plugins_config(settings: &Settings) -> PluginsConfig {
+    let mut config = PluginsConfig::default();
+    if !settings.plugin_folders.is_empty() {
+        config.folders.clone_from(&settings.plugin_folders);
+    }
+    config.patience = settings.plugin_timeout.unwrap_or(config.patience);
+    config
 }
 
 /// The configuration of the network layer.

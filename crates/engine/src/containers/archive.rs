@@ -33,7 +33,7 @@ pub type ArchiveReader = Box<dyn tokio::io::AsyncRead + Send + Unpin>;
 impl Containers {
     fn place(&self, container: &Container, path: &str, access: Access) -> Result<Place> {
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-        rootfs::place(container, &path, access, |name| self.volumes.path(name))
+        rootfs::place(container, &path, access, |name| self.volumes.visit(name))
     }
 
     /// Information about a path in a container. A link in the last component is not followed, unless the path

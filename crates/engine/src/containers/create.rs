@@ -58,7 +58,7 @@ impl Containers {
         })?;
         place_links(&spec, &mut networks)?;
         self.resolve_links(&mut spec, &mut warnings)?;
-        warnings.extend(endpoints::warnings(&networks));
+        warnings.extend(endpoints::warnings(&networks, self.sandboxes.networks()));
         let mut mounts = mounts::plan(&spec, self.inherited_mounts(&spec)?)?;
         mounts::let_go_of(&mut mounts, &self.context.config.data_dir)?;
         let id = new_id()?;

@@ -109,12 +109,15 @@ pub(crate) fn check(network: &str, membership: &Membership) -> Result<()> {
 }
 
 /// Settings of networks that have no effect, as sentences for the user.
-pub(crate) fn warnings(memberships: &BTreeMap<String, Membership>) -> Vec<String> {
+pub(crate) fn warnings(
+    memberships: &BTreeMap<String, Membership>,
+    networks: &gantry_network::Networks,
+) -> Vec<String> {
     let mut all = Vec::new();
     for (network, membership) in memberships {
         let wanted = &membership.wanted;
         let unknown = options::endpoint(&wanted.options).map(|options| options.unknown).unwrap_or_default();
-        if !unknown.is_empty() {
+        if !unknown.is_empty() && !networks.is_of_plugin(&membership.network_id) {
             all.push(format!(
                 "Driver options without a meaning for network {network}: {}",
                 unknown.join(", ")
@@ -186,6 +189,7 @@ pub(crate) fn attachment(name: &str, membership: &Membership) -> Result<Attachme
         link_local: wanted.link_local.clone(),
         interface: driver.interface,
         sysctls: driver.sysctls,
+        options: wanted.options.clone(),
         // Reserved addresses are added later, just before this is used.
         ..Attachment::default()
     })

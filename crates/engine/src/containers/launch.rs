@@ -14,14 +14,12 @@ use crate::error::{Error, Result, io};
 use crate::folders::remove_small;
 use crate::monitor::{self, Spawned};
 use crate::record::{LogChoice, Record};
-use crate::run::{self, Launched, Run};
+use crate::run::{self, Launched};
 use crate::spec::{self, Surroundings};
 use gantry_model::container::IpcMode;
-use gantry_runtime::monitor::frame::Subscription;
 use gantry_runtime::monitor::{LogConfig, MonitorConfig, MonitorKind, Overlay, Report};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
-use tokio_util::sync::CancellationToken;
 
 /// A start whose files are written.
 struct Prepared {
@@ -138,10 +136,7 @@ impl Containers {
         dir: PathBuf,
         pid: i32,
     ) -> Result<Launched> {
-        let pidfd = gantry_linux::process::pidfd(pid).map_err(io("open process of", &dir))?;
-        run::note(&dir, pid)?;
-        let exit =
-            monitor::connect(&dir, Subscription::EXIT).await.map_err(io("connect to monitor in", &dir))?;
+        let launched = run::watch(dir.clone(), pid).await?;
         let pending = std::mem::take(&mut *container.pending.lock().unwrap_or_else(PoisonError::into_inner));
         for plug in pending {
             let joining = self.processes.joining(container, true);
@@ -149,10 +144,7 @@ impl Containers {
         }
         spawned.order_start().await?;
         match spawned.report().await? {
-            Report::Started { .. } => {
-                let run = Run { pid, pidfd: Arc::new(pidfd), dir, over: CancellationToken::new() };
-                Ok(Launched { run, exit })
-            }
+            Report::Started { .. } => Ok(launched),
             Report::Failed { message, exit_code } => Err(start_error(message, exit_code)),
             other @ Report::Created { .. } => Err(unexpected(container, &other)),
         }

@@ -285,7 +285,7 @@ impl Containers {
         check(&name, &membership)?;
         // The response has no field for a warning, so this is an error.
         let asked = [(name.clone(), membership.clone())].into();
-        if let Some(warning) = warnings(&asked).into_iter().next() {
+        if let Some(warning) = warnings(&asked, self.sandboxes.networks()).into_iter().next() {
             return Err(parameter(warning));
         }
         // A container that does not run may change its settings for this network.

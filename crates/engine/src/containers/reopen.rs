@@ -50,7 +50,8 @@ impl Containers {
                 to_start.push(container);
             }
         }
-        self.volumes.release_orphans(|id| self.directory.find(id).is_ok()).await;
+        let runs = |id: &str| self.directory.find(id).is_ok_and(|container| container.run().is_some());
+        self.volumes.release_orphans(|id| self.directory.find(id).is_ok(), runs).await;
         self.processes.find_again().await;
         let alive: BTreeSet<String> =
             self.directory.all().iter().filter(|c| c.run().is_some()).map(|c| c.id.to_string()).collect();
@@ -123,7 +124,7 @@ impl Containers {
         let record = container.record().clone();
         for mount in &record.mounts {
             if let Source::Volume { name, .. } = &mount.source
-                && let Err(error) = self.volumes.mount(name, "", record.id.as_str())
+                && let Err(error) = self.volumes.mount_again(name, record.id.as_str())
             {
                 tracing::warn!(volume = name, error = error.whole(), "hold a volume again");
             }

@@ -9,19 +9,18 @@ use std::path::{Path, PathBuf};
 /// Copies an image's files at a path into an empty volume, with owners, modes, times and attributes. If the
 /// image has no such path, the volume stays empty.
 pub(super) fn copy_up(lower: &[PathBuf], path: &str, target: Root, volume: &Path) -> Result<()> {
-    let layers = mount_layers(lower)?;
-    let source = match layers.subroot(path.trim_start_matches('/')) {
-        Ok(source) => source,
-        // The path does not exist, or is not a folder.
-        Err(error)
-            if matches!(error.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory) =>
-        {
-            return Ok(());
-        }
-        Err(error) => return Err(error.into()),
-    };
+    let Some(source) = source(lower, path)? else { return Ok(()) };
     copy_attributes(&source, &target)?;
     copy_tree(source, target, volume)
+}
+
+/// The folder at a path of an image; `None` if the path does not exist, or is not a folder.
+pub(super) fn source(lower: &[PathBuf], path: &str) -> Result<Option<Root>> {
+    use std::io::ErrorKind::{NotADirectory, NotFound};
+    match mount_layers(lower)?.subroot(path.trim_start_matches('/')) {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
+        source => Ok(Some(source?)),
+    }
 }
 
 fn copy_attributes(source: &Root, target: &Root) -> Result<()> {

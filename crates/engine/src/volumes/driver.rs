@@ -1,6 +1,7 @@
 //! Volume drivers, which store the content of volumes. A driver is chosen by its name.
 
 use crate::error::Result;
+use gantry_plugin::Place;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,7 +18,7 @@ pub struct Found {
     pub created: Timestamp,
 }
 
-/// Stores the content of volumes. All methods may block. There is one call at a time for each volume.
+/// Stores the content of volumes. All methods may block. A volume is created and removed by one call at a time.
 ///
 /// A removal has two steps, so that nothing is lost if the engine dies in between. The content is set aside,
 /// the engine removes its record, and then the content is discarded. A driver that cannot do this removes the
@@ -29,15 +30,14 @@ pub trait VolumeDriver: Send + Sync + 'static {
     /// Creates a volume. An existing one is not changed.
     fn create(&self, name: &str, options: &Options) -> Result<()>;
 
-    /// The path of the content while the volume is mounted.
+    /// The path of the content while the volume is mounted; empty if that is not known in advance.
     fn path(&self, name: &str) -> PathBuf;
 
-    /// Makes the content available at its path. Called before the first container uses the volume. It may
-    /// already be mounted.
-    fn mount(&self, name: &str, options: &Options) -> Result<()>;
+    /// Makes the content available for one user, who may have it already. Several users may ask at the same time.
+    fn mount(&self, name: &str, options: &Options, user: &str) -> Result<Place>;
 
-    /// Removes the content from its path. Called after the last container. It may already be unmounted.
-    fn unmount(&self, name: &str, options: &Options) -> Result<()>;
+    /// Ends one use, which may never have begun.
+    fn unmount(&self, name: &str, options: &Options, user: &str) -> Result<()>;
 
     /// Starts a removal. After this, a new volume with the same name would be empty.
     fn set_aside(&self, name: &str) -> Result<()>;

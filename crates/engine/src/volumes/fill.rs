@@ -25,42 +25,37 @@ pub(super) struct Content<'a> {
 impl Volumes {
     /// Fills an empty volume, or an empty folder in it, for a container that is being created. The caller
     /// must hold the volume's lock.
-    pub(super) async fn fill(
-        &self,
-        record: &VolumeRecord,
-        container: &str,
-        content: Content<'_>,
-    ) -> Result<()> {
-        let Some(mark) = self.driver(&record.driver)?.filling_mark(&record.name, &record.options) else {
+    pub(super) async fn fill(&self, record: &VolumeRecord, content: Content<'_>) -> Result<()> {
+        let Some(mark) = self.driver(&record.driver).filling_mark(&record.name, &record.options) else {
             return Ok(());
         };
-        let (volumes, record, holder) = (self.clone(), record.clone(), container.to_owned());
+        let (volumes, name, is_external) =
+            (self.clone(), record.name.clone(), self.external(&record.driver).is_some());
         let (lower, inside) = (content.lower.to_vec(), content.path.to_owned());
         let subpath = content.subpath.to_owned();
         blocking("copying into a volume", move || {
-            let filled = volumes
-                .mount_whole(&record, &holder)
-                .and_then(|path| fill(&path, &mark, &subpath, &lower, &inside));
-            volumes.unmount_one(&record.name, &holder);
-            filled
+            // The mount of a plug-in may attach a disk.
+            if is_external && copy::source(&lower, &inside)?.is_none() {
+                return Ok(());
+            }
+            let visited = volumes.visit(&name)?;
+            fill(&visited.0, &mark, &subpath, &lower, &inside)
         })
         .await
     }
 
     /// Removes the mark when a container starts with the volume. From now on the content belongs to the
     /// container.
-    pub(super) fn take_over(&self, record: &VolumeRecord) -> Result<()> {
-        if let Some(mark) = self.driver(&record.driver)?.filling_mark(&record.name, &record.options) {
+    pub(super) fn take_over(&self, record: &VolumeRecord) {
+        if let Some(mark) = self.driver(&record.driver).filling_mark(&record.name, &record.options) {
             // Usually there is no mark. If it cannot be removed, it matters only if the volume becomes empty
             // again.
             let _ = std::fs::remove_file(mark);
         }
-        Ok(())
     }
 }
 
-fn fill(volume: &Path, mark: &Path, subpath: &str, lower: &[PathBuf], inside: &str) -> Result<()> {
-    let root = Root::open(volume)?;
+fn fill(root: &Root, mark: &Path, subpath: &str, lower: &[PathBuf], inside: &str) -> Result<()> {
     let target = match root.subroot(subpath) {
         Ok(target) => target,
         // If the folder is missing, the start reports it. If it is a file, it already has content.
@@ -72,6 +67,6 @@ fn fill(volume: &Path, mark: &Path, subpath: &str, lower: &[PathBuf], inside: &s
         return Ok(());
     }
     std::fs::write(mark, subpath).map_err(io("write", mark))?;
-    copy::copy_up(lower, inside, target, volume)?;
+    copy::copy_up(lower, inside, target, root.host_path())?;
     std::fs::remove_file(mark).map_err(io("remove", mark))
 }

@@ -17,9 +17,11 @@ use crate::context::Context;
 use crate::error::{Result, io, parameter};
 use crate::folders::{is_mount_point, names, unmount};
 use gantry_model::container::check_volume_name;
+use gantry_plugin::Place;
 use jiff::Timestamp;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// Name of the file which marks that a volume is being filled.
 const FILLING: &str = "filling";
@@ -27,11 +29,13 @@ const FILLING: &str = "filling";
 /// The driver for folders of this node.
 pub(super) struct Local {
     context: Arc<Context>,
+    /// Volumes with options, each with a user. One is mounted for the first user, and unmounted after the last.
+    mounted: Mutex<BTreeSet<(String, String)>>,
 }
 
 impl Local {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
+        Self { context, mounted: Mutex::default() }
     }
 
     fn folder(&self, name: &str) -> PathBuf {
@@ -66,17 +70,27 @@ impl VolumeDriver for Local {
         self.folder(name).join("_data")
     }
 
-    fn mount(&self, name: &str, options: &Options) -> Result<()> {
+    fn mount(&self, name: &str, options: &Options, user: &str) -> Result<Place> {
         let path = self.path(name);
         if options.is_empty() {
-            return self.create(name, options);
+            return self.create(name, options).map(|()| Place::of(path));
         }
-        if is_mount_point(&path) { Ok(()) } else { mount_options(options, &path) }
+        let mut mounted = super::lock(&self.mounted);
+        if !is_mount_point(&path) {
+            mount_options(options, &path)?;
+        }
+        mounted.insert((name.to_owned(), user.to_owned()));
+        Ok(Place::of(path))
     }
 
-    fn unmount(&self, name: &str, options: &Options) -> Result<()> {
-        let path = self.path(name);
-        if options.is_empty() { Ok(()) } else { unmount(&path).map_err(io("unmount volume", &path)) }
+    fn unmount(&self, name: &str, options: &Options, user: &str) -> Result<()> {
+        if options.is_empty() {
+            return Ok(());
+        }
+        let (path, mut mounted) = (self.path(name), super::lock(&self.mounted));
+        mounted.remove(&(name.to_owned(), user.to_owned()));
+        let is_used = mounted.iter().any(|(volume, _)| volume == name);
+        if is_used { Ok(()) } else { unmount(&path).map_err(io("unmount volume", &path)) }
     }
 
     fn set_aside(&self, name: &str) -> Result<()> {

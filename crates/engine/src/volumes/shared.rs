@@ -22,15 +22,16 @@ pub enum Gathered {
 
 impl Volumes {
     /// Creates a local volume whose content is an existing folder.
-    pub async fn share(&self, request: VolumeRequest, content: PathBuf) -> Result<VolumeView> {
-        self.check(&request)?;
+    pub async fn share(&self, mut request: VolumeRequest, content: PathBuf) -> Result<VolumeView> {
+        LOCAL.clone_into(&mut request.driver);
+        self.check(&mut request)?;
         let name = request.name.clone().ok_or_else(|| parameter("a shared volume needs a name"))?;
         let _alone = self.inner.locks.alone(&name).await;
         if self.known(&name).is_some() {
             return Err(Error::Conflict(format!("create {name}: conflict: volume already exists")));
         }
         // The link comes first, so there is never an empty volume of this name.
-        let link = self.driver(LOCAL)?.path(&name);
+        let link = self.driver(LOCAL).path(&name);
         let folder = link.parent().unwrap_or(&link);
         let made = std::fs::create_dir(folder).and_then(|()| std::os::unix::fs::symlink(&content, &link));
         made.and_then(|()| std::fs::File::open(folder)?.sync_all()).map_err(io("make the link", &link))?;
@@ -44,7 +45,7 @@ impl Volumes {
     /// Moves the content of a shared volume into the engine's folder, in one step. Containers may be using it. A link is left in
     /// its place. Can be repeated. Blocks.
     pub fn gather(&self, name: &str, content: &Path) -> Result<Gathered> {
-        let own = self.driver(LOCAL)?.path(name);
+        let own = self.driver(LOCAL).path(name);
         let leads = |link: &Path, to: &Path| link.read_link().is_ok_and(|target| target == to);
         if leads(&own, content) {
             match renameat_with(CWD, content, CWD, &own, RenameFlags::EXCHANGE) {

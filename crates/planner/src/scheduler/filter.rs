@@ -276,8 +276,12 @@ fn has_resources(needs: &Requirements, node: &Node, load: Option<&NodeLoad>) -> 
 /// Whether a node has a plug-in. If an engine lists none of this kind, it is assumed to have the plug-in.
 fn has_plugin(node: &Node, kind: &str, name: &str) -> bool {
     let mut listed = node.description.engine.plugins.iter().filter(|plugin| plugin.r#type == kind).peekable();
-    listed.peek().is_none()
-        || listed.any(|plugin| plugin.name == name || plugin.name.split(':').next() == Some(name))
+    listed.peek().is_none() || listed.any(|plugin| is_named(plugin, name))
+}
+
+/// Whether a name means this plug-in. One without a tag means `latest`.
+pub(crate) fn is_named(plugin: &gantry_model::node::EnginePlugin, name: &str) -> bool {
+    plugin.name == name || plugin.name.strip_suffix(":latest") == Some(name)
 }
 
 /// Whether a node matches one of these platforms. An empty list or an empty field matches any.

@@ -5,11 +5,22 @@ use super::{Invalid, check_dns_name, spec};
 use crate::allocator::{network_of, node_addresses, subnets_of, targets};
 use crate::index::is_live;
 use crate::object::ClusterNetwork;
+use crate::scheduler::is_named;
 use crate::state::State;
 use crate::subnet::address_of;
 use gantry_model::network::{IpamConfig, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_model::task::Task;
+
+/// Whether nodes can make a network with this driver themselves: it is built in, or one of them has such a plug-in.
+fn is_made_by_nodes(state: &State, driver: &str) -> bool {
+    let mut plugins = state.nodes().iter().flat_map(|node| &node.description.engine.plugins);
+    match driver {
+        "macvlan" | "ipvlan" | "bridge" => true,
+        "host" | "null" => false,
+        _ => plugins.any(|plugin| plugin.r#type == "Network" && is_named(plugin, driver)),
+    }
+}
 
 /// Checks a network that is to be created.
 pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpec, Invalid> {
@@ -26,7 +37,7 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
         "" => wanted.driver = "overlay".to_owned(),
         "overlay" => {}
         // Each node makes these networks itself, from its own network that `config_from` names.
-        "macvlan" | "ipvlan" | "bridge" if !wanted.ingress => {
+        driver if !wanted.ingress && is_made_by_nodes(state, driver) => {
             if let Some(template) = wanted.contradicted_template() {
                 return spec(format!(
                     "subnet and options come from network {template} of each node: give none here"

@@ -34,7 +34,7 @@ pub(super) async fn create(daemon: Shared, call: Call, request: Request) -> Repl
 
 /// Turns the store's reports into Docker's lines. The first report is held back until the second, because it
 /// only says what will be tried. So a registry's refusal can still have its own status code.
-struct Lines {
+pub(in crate::routes) struct Lines {
     reports: Reports,
     held: Mutex<Held>,
 }
@@ -46,7 +46,7 @@ enum Held {
 }
 
 impl Lines {
-    fn sink(reports: &Reports) -> Arc<dyn ProgressSink> {
+    pub fn sink(reports: &Reports) -> Arc<dyn ProgressSink> {
         Arc::new(Self { reports: reports.clone(), held: Mutex::new(Held::Nothing) })
     }
 }
@@ -115,11 +115,11 @@ pub(super) async fn meant(daemon: &Daemon, name: &str, call: &Call) -> Result<St
     blocking(daemon, move |images| images.for_platform(&name, &wanted).map(|id| id.to_string())).await
 }
 
-pub(super) fn auth(call: &Call) -> Option<RegistryAuth> {
+pub(in crate::routes) fn auth(call: &Call) -> Option<RegistryAuth> {
     call.auth().map(registry_auth)
 }
 
-pub(super) fn parse(text: &str) -> Result<Reference, ApiError> {
+pub(in crate::routes) fn parse(text: &str) -> Result<Reference, ApiError> {
     Reference::parse(text).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 

@@ -31,7 +31,7 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
         images: number(daemon.image_count()),
         driver: STORAGE_DRIVER.to_owned(),
         driver_status: driver_status(),
-        plugins: plugins(),
+        plugins: plugins(&daemon),
         memory_limit: has("memory"),
         swap_limit: swap_limit(),
         cpu_cfs_period: has("cpu"),
@@ -110,13 +110,13 @@ fn driver_status() -> Vec<[String; 2]> {
     ]
 }
 
-fn plugins() -> PluginsInfo {
-    let list = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+fn plugins(daemon: &Daemon) -> PluginsInfo {
+    let list = |kind| crate::drivers::names(&daemon.engine, kind);
     PluginsInfo {
-        volume: list(&["local"]),
-        network: list(&["bridge", "host", "ipvlan", "macvlan", "null", "overlay"]),
-        authorization: None,
-        log: list(&["json-file", "local", "none"]),
+        volume: list(gantry_plugin::Kind::Volume),
+        network: list(gantry_plugin::Kind::Network),
+        authorization: Some(daemon.settings.authorization_plugins.clone()).filter(|names| !names.is_empty()),
+        log: list(gantry_plugin::Kind::Log),
     }
 }
 

@@ -1,0 +1,371 @@
+//! Managed plug-ins: packages from a registry, which the engine runs beside the containers.
+//!
+//! ```text
+//! install, create ──► disabled ──(enable)──► enabled ──(its process ends)──► started again, after a growing pause
+//!      set, upgrade ◄──┘ │  ▲                   │
+//!                     (remove) └────(disable)───┘
+//! ```
+//!
+//! Each has a folder, `plugins/ID`, with its record, its package and its log. The record is replaced in one step and names the
+//! package, so a plug-in is either the old one or the new one. What no record names is removed when the engine opens.
+
+mod bundle;
+mod folder;
+mod process;
+
+use crate::context::{Context, blocking, random_id};
+use crate::error::{Error, Result, parameter};
+use crate::events::Event;
+use folder::{Draft, Folder, Record};
+use gantry_images::{PluginOffer, PluginPackage, ProgressSink};
+use gantry_model::reference::Reference;
+use gantry_plugin::config::{Config, Installed, Layers, Privilege, Settings};
+use gantry_plugin::{Kind, Nothing, Plugin};
+use process::Keeper;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The managed plug-ins of one engine. Cloning is cheap.
+#[derive(Clone)]
+pub struct ManagedPlugins {
+    context: Arc<Context>,
+    /// By name.
+    all: Arc<Mutex<BTreeMap<String, Arc<Entry>>>>,
+}
+
+struct Entry {
+    folder: Folder,
+    record: Mutex<Record>,
+    /// Held during each change.
+    state: tokio::sync::Mutex<State>,
+}
+
+enum State {
+    Disabled,
+    Enabled(Keeper),
+    Removed,
+}
+
+/// A plug-in from a registry, with what the user has granted it.
+#[derive(Debug)]
+pub struct PluginSource {
+    /// Its name there.
+    pub reference: Reference,
+    /// What the registry has.
+    pub offer: PluginOffer,
+    /// What it may have of the host.
+    pub granted: Vec<Privilege>,
+}
+
+impl std::fmt::Debug for ManagedPlugins {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ManagedPlugins").finish_non_exhaustive()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn invalid(error: gantry_plugin::config::Invalid) -> Error {
+    parameter(error.to_string())
+}
+
+impl Entry {
+    fn record(&self) -> Record {
+        lock(&self.record).clone()
+    }
+
+    /// Changes the record, on the disk first.
+    async fn save(&self, change: impl FnOnce(&mut Record)) -> Result<Record> {
+        let mut record = self.record();
+        change(&mut record);
+        let (folder, saved) = (self.folder.clone(), record.clone());
+        blocking("saving a plugin", move || folder.write(&saved)).await?;
+        lock(&self.record).clone_from(&record);
+        Ok(record)
+    }
+}
+
+impl ManagedPlugins {
+    /// Reads the records. Finds the processes of enabled plug-ins again, or starts them in the background.
+    pub(crate) async fn open(context: Arc<Context>) -> Result<Self> {
+        let this = Self { context, all: Arc::default() };
+        for (folder, record) in Folder::all(&this.context)? {
+            let Some(record) = record else {
+                process::clear(&folder).await;
+                folder.discard();
+                continue;
+            };
+            folder.tidy(&record);
+            let state = match record.plugin.enabled {
+                true => State::Enabled(Keeper::resume(&folder, &record).await),
+                false => {
+                    // An engine may have died while it enabled or disabled the plug-in.
+                    process::clear(&folder).await;
+                    this.context.config.plugins.announce(folder.managed(&record, None));
+                    State::Disabled
+                }
+            };
+            let name = record.plugin.name.clone();
+            let entry = Entry { folder, record: Mutex::new(record), state: state.into() };
+            lock(&this.all).insert(name, Arc::new(entry));
+        }
+        Ok(this)
+    }
+
+    /// All of them, by name.
+    pub fn list(&self) -> Vec<Installed> {
+        lock(&self.all).values().map(|entry| entry.record().plugin).collect()
+    }
+
+    /// One by its name, or by a unique prefix of its id.
+    pub fn get(&self, reference: &str) -> Result<Installed> {
+        Ok(self.find(reference)?.record().plugin)
+    }
+
+    /// Its package, for a push.
+    pub fn package(&self, reference: &str) -> Result<PluginPackage> {
+        let entry = self.find(reference)?;
+        Ok(entry.folder.package(&entry.record()))
+    }
+
+    fn find(&self, reference: &str) -> Result<Arc<Entry>> {
+        let all = lock(&self.all);
+        if let Some(entry) = all.get(&gantry_plugin::full_name(reference)) {
+            return Ok(Arc::clone(entry));
+        }
+        let mut fitting =
+            all.values().filter(|it| !reference.is_empty() && it.folder.id().starts_with(reference));
+        match (fitting.next(), fitting.next()) {
+            (Some(entry), None) => Ok(Arc::clone(entry)),
+            (Some(_), Some(_)) => Err(Error::Ambiguous(reference.to_owned())),
+            (None, _) => Err(gantry_plugin::Error::NotFound(reference.to_owned()).into()),
+        }
+    }
+
+    /// Publishes an event about a plug-in.
+    pub fn event(&self, action: &str, name: &str) {
+        self.context.publish(Event::local("plugin", action, name).with("name", name));
+    }
+
+    /// Makes a plug-in of an archive with `config.json` and `rootfs/`.
+    pub async fn create(&self, name: &Reference, archive: impl std::io::Read + Send + 'static) -> Result<()> {
+        let name = self.free(name)?;
+        let draft = Draft::new(&self.context)?;
+        let (draft, config) = blocking("creating a plugin", move || {
+            let complete = |given: &[u8], layer: gantry_model::digest::Digest| {
+                let rootfs = Layers { r#type: "layers".to_owned(), diff_ids: vec![layer.to_string()] };
+                let config = Config { rootfs: Some(rootfs), ..Config::parse(given).map_err(invalid)? };
+                let act = "write the configuration of a plugin".to_owned();
+                serde_json::to_vec(&config).map_err(|source| Error::Document { act, source })
+            };
+            let config = draft.package.create(archive, complete)?;
+            Ok((draft, Config::parse(&config).map_err(invalid)?))
+        })
+        .await?;
+        self.add(name, String::new(), config, draft, "create").await
+    }
+
+    /// Downloads a plug-in. It is disabled afterwards.
+    pub async fn install(
+        &self,
+        name: &Reference,
+        source: PluginSource,
+        progress: &dyn ProgressSink,
+    ) -> Result<()> {
+        let name = self.free(name)?;
+        let (draft, config) = self.download(&source, progress).await?;
+        self.add(name, source.reference.to_string(), config, draft, "pull").await
+    }
+
+    async fn download(&self, source: &PluginSource, progress: &dyn ProgressSink) -> Result<(Draft, Config)> {
+        let config = Config::parse(&source.offer.config).map_err(invalid)?;
+        config.check_granted(&source.granted).map_err(invalid)?;
+        let draft = Draft::new(&self.context)?;
+        source.offer.download(&draft.package, progress).await?;
+        Ok((draft, config))
+    }
+
+    /// The name as it is kept, unless it is taken.
+    fn free(&self, name: &Reference) -> Result<String> {
+        if name.digest().is_some() {
+            return Err(parameter(format!("the name of a plugin can't have a digest: give {name} an alias")));
+        }
+        let name = name.clone().with_default_tag().familiar();
+        if lock(&self.all).contains_key(&name) { Err(taken(&name)) } else { Ok(name) }
+    }
+
+    async fn add(
+        &self,
+        name: String,
+        origin: String,
+        config: Config,
+        draft: Draft,
+        action: &'static str,
+    ) -> Result<()> {
+        let (id, settings) = (random_id()?, Settings::of(&config));
+        let plugin = Installed { id, name, enabled: false, settings, plugin_reference: origin, config };
+        let (this, record) = (self.clone(), Record { plugin, package: draft.name.clone() });
+        blocking("adding a plugin", move || {
+            let (folder, name) = (Folder::new(&this.context, &record.plugin.id), record.plugin.name.clone());
+            let mut all = lock(&this.all);
+            if all.contains_key(&name) {
+                return Err(taken(&name));
+            }
+            folder.take(draft).and_then(|()| folder.write(&record)).inspect_err(|_| folder.discard())?;
+            this.context.config.plugins.announce(folder.managed(&record, None));
+            let entry = Entry { folder, record: Mutex::new(record), state: State::Disabled.into() };
+            all.insert(name.clone(), Arc::new(entry));
+            this.event(action, &name);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Runs a change to its end, even if its caller gives up.
+    async fn change<F>(&self, reference: &str, change: impl FnOnce(Self, Arc<Entry>) -> F) -> Result<()>
+    where
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
+        let task = tokio::spawn(change(self.clone(), self.find(reference)?));
+        task.await.map_err(|_| Error::Cancelled("changing a plugin"))?
+    }
+
+    /// Replaces the package of a disabled plug-in. Its name, its id and the user's settings stay.
+    pub async fn upgrade(
+        &self,
+        reference: &str,
+        source: PluginSource,
+        progress: &dyn ProgressSink,
+    ) -> Result<()> {
+        let entry = self.find(reference)?;
+        drop(disabled(&entry, "upgrade").await?);
+        let (draft, config) = self.download(&source, progress).await?;
+        self.change(entry.folder.id(), |this, entry| async move {
+            let _alone = disabled(&entry, "upgrade").await?;
+            let package = draft.name.clone();
+            entry.folder.take(draft)?;
+            let saved = entry.save(|record| {
+                record.package = package;
+                record.plugin.settings = record.plugin.settings.upgraded(&record.plugin.config, &config);
+                record.plugin.plugin_reference = source.reference.to_string();
+                record.plugin.config = config;
+            });
+            let saved = saved.await;
+            let record = entry.record();
+            entry.folder.tidy(&record);
+            this.context.config.plugins.announce(entry.folder.managed(&record, None));
+            saved.map(|_| this.event("pull", &record.plugin.name))
+        })
+        .await
+    }
+
+    /// Changes settings of a disabled plug-in, all or none.
+    pub async fn set(&self, reference: &str, assignments: Vec<String>) -> Result<()> {
+        self.change(reference, |_, entry| async move {
+            let _alone = disabled(&entry, "set").await?;
+            let Installed { mut settings, config, .. } = entry.record().plugin;
+            assignments.iter().try_for_each(|it| settings.set(&config, it)).map_err(invalid)?;
+            entry.save(|record| record.plugin.settings = settings).await.map(drop)
+        })
+        .await
+    }
+
+    /// Starts a plug-in, and waits so long until it listens. If it does not, it stays disabled.
+    pub async fn enable(&self, reference: &str, patience: Duration) -> Result<()> {
+        self.change(reference, |this, entry| async move {
+            let mut state = disabled(&entry, "enable").await?;
+            let keeper = Keeper::start(&entry.folder, &entry.record(), patience).await?;
+            match entry.save(|record| record.plugin.enabled = true).await {
+                Ok(record) => {
+                    *state = State::Enabled(keeper);
+                    this.event("enable", &record.plugin.name);
+                    Ok(())
+                }
+                Err(error) => {
+                    keeper.stop().await;
+                    Err(error)
+                }
+            }
+        })
+        .await
+    }
+
+    /// Stops a plug-in, whoever uses it.
+    pub async fn disable(&self, reference: &str) -> Result<()> {
+        self.change(reference, |this, entry| async move {
+            let mut state = entry.state.lock().await;
+            if !matches!(*state, State::Enabled(_)) {
+                return Err(Error::Conflict(format!(
+                    "plugin {} is already disabled",
+                    entry.record().plugin.name
+                )));
+            }
+            let record = entry.save(|record| record.plugin.enabled = false).await?;
+            this.stop(&record.plugin.name, std::mem::replace(&mut *state, State::Disabled)).await;
+            Ok(())
+        })
+        .await
+    }
+
+    async fn stop(&self, name: &str, state: State) {
+        let State::Enabled(keeper) = state else { return };
+        let of_metrics =
+            self.context.config.plugins.enabled(Kind::Metrics).into_iter().find(|it| it.name == name);
+        if let Some(plugin) = of_metrics.map(|managed| Plugin::managed(managed, Duration::from_secs(2))) {
+            // Its process ends anyway.
+            let _ = plugin.call::<Nothing>("MetricsCollector.StopMetrics", &()).await;
+        }
+        keeper.stop().await;
+        self.event("disable", name);
+    }
+
+    /// Removes a plug-in with all its files. With `force`, also one that is enabled.
+    pub async fn remove(&self, reference: &str, force: bool) -> Result<()> {
+        self.change(reference, |this, entry| async move {
+            let mut state = if force { entry.state.lock().await } else { disabled(&entry, "remove").await? };
+            let name = entry.record().plugin.name;
+            if matches!(*state, State::Removed) {
+                return Ok(());
+            }
+            entry.folder.forget()?;
+            this.stop(&name, std::mem::replace(&mut *state, State::Removed)).await;
+            this.context.config.plugins.withdraw(&name);
+            lock(&this.all).remove(&name);
+            entry.folder.discard();
+            this.event("remove", &name);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Stops all processes, because the machine goes down. Enabled plug-ins start with the next engine.
+    pub async fn halt(&self) {
+        let all: Vec<Arc<Entry>> = lock(&self.all).values().cloned().collect();
+        let halt = async |entry: Arc<Entry>| {
+            let state = std::mem::replace(&mut *entry.state.lock().await, State::Disabled);
+            self.stop(&entry.record().plugin.name, state).await;
+        };
+        futures_util::future::join_all(all.into_iter().map(halt)).await;
+    }
+}
+
+fn taken(name: &str) -> Error {
+    Error::Conflict(format!("plugin {name} already exists"))
+}
+
+/// The lock of a plug-in that is disabled.
+async fn disabled<'a>(entry: &'a Entry, act: &str) -> Result<tokio::sync::MutexGuard<'a, State>> {
+    let state = entry.state.lock().await;
+    let name = entry.record().plugin.name;
+    match (&*state, act) {
+        (State::Disabled, _) => Ok(state),
+        (State::Removed, _) => Err(gantry_plugin::Error::NotFound(name).into()),
+        (State::Enabled(_), "enable") => Err(Error::Conflict(format!("plugin {name} is already enabled"))),
+        (State::Enabled(_), _) => {
+            Err(Error::Conflict(format!("{act} plugin {name}: it is enabled; disable it first")))
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! The driver for volume plug-ins, and what their volumes need beyond the others: a plug-in may have volumes that were
+//! made elsewhere, and may lose some.
+
+use super::driver::{Options, VolumeDriver};
+use super::{Volumes, lock};
+use crate::context::{Context, random_id};
+use crate::error::{Error, Result};
+use crate::filter;
+use crate::record::VolumeRecord;
+use crate::request::{Filters, VolumeView};
+use gantry_model::digest::Digest;
+use gantry_model::error::chain;
+use gantry_plugin::{Kind, Nothing, Place, Plugin, wait};
+use jiff::Timestamp;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// How the holders of mounts begin among the debts. The container's id follows.
+pub(super) const HOLDER: &str = "volume ";
+
+/// A volume as its plug-in describes it.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Described {
+    name: String,
+    mountpoint: String,
+    created_at: String,
+    status: BTreeMap<String, Value>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Answer {
+    mountpoint: String,
+    volume: Option<Described>,
+    volumes: Vec<Described>,
+    capabilities: Capabilities,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Capabilities {
+    scope: String,
+}
+
+/// The plug-in of this name. It is looked up for each call, because it may have been started again.
+pub(super) struct External {
+    pub context: Arc<Context>,
+    pub name: String,
+}
+
+impl External {
+    async fn plugin(&self) -> gantry_plugin::Result<Plugin> {
+        self.context.config.plugins.find(Kind::Volume, &self.name).await
+    }
+
+    fn tell(&self, method: &str, request: Value) -> Result<()> {
+        wait(async { self.plugin().await?.call::<Nothing>(method, &request).await })?;
+        Ok(())
+    }
+
+    /// Describes a volume; `None` if the plug-in does not have it. The protocol has no other word for that than a refusal.
+    pub async fn get(&self, name: &str) -> Result<Option<Described>> {
+        match self.plugin().await?.call::<Answer>("VolumeDriver.Get", &json!({ "Name": name })).await {
+            Err(error) if error.is_refusal() => Ok(None),
+            answer => Ok(answer?.volume),
+        }
+    }
+
+    /// Whether its volumes are the same on all nodes. A plug-in need not say so.
+    pub async fn is_global(&self) -> bool {
+        let answer =
+            async { self.plugin().await?.call::<Answer>("VolumeDriver.Capabilities", &json!({})).await };
+        answer.await.is_ok_and(|answer| answer.capabilities.scope.eq_ignore_ascii_case("global"))
+    }
+}
+
+fn holder(name: &str, user: &str) -> String {
+    format!("{HOLDER}{user} {name}")
+}
+
+impl VolumeDriver for External {
+    fn check(&self, _options: &Options) -> Result<()> {
+        Ok(())
+    }
+
+    fn create(&self, name: &str, options: &Options) -> Result<()> {
+        self.tell("VolumeDriver.Create", json!({ "Name": name, "Opts": options }))
+    }
+
+    fn path(&self, _name: &str) -> PathBuf {
+        PathBuf::new()
+    }
+
+    fn mount(&self, name: &str, _options: &Options, user: &str) -> Result<Place> {
+        const MOUNT: &str = "VolumeDriver.Mount";
+        let (debts, holder) = (self.context.config.plugins.debts(), holder(name, user));
+        if let Some(place) = debts.recall(&holder) {
+            return Ok(place);
+        }
+        // Each mount has an id of its own, so a late Unmount cannot undo the next one.
+        let request = json!({ "Name": name, "ID": random_id()? });
+        let place = wait(async {
+            let plugin = self.plugin().await?;
+            let undo = ("VolumeDriver.Unmount", request.clone());
+            let answer: Answer =
+                debts.borrow(&holder, (&plugin, Kind::Volume), (MOUNT, request), undo).await?;
+            let path = Path::new(&answer.mountpoint);
+            let place = plugin.place(path);
+            if !path.is_absolute() || place.inside.as_os_str().is_empty() && place.root == Path::new("/") {
+                return Err(plugin.invalid(MOUNT, format!("{path:?} is no mount point of a volume")));
+            }
+            place
+                .open()
+                .map_err(|error| plugin.invalid(MOUNT, format!("its mount point: {}", chain(&error))))?;
+            debts.remember(&holder, &place).map(|()| place)
+        })?;
+        Ok(place)
+    }
+
+    fn unmount(&self, name: &str, _options: &Options, user: &str) -> Result<()> {
+        self.context.config.plugins.debts().settle(&holder(name, user));
+        Ok(())
+    }
+
+    fn set_aside(&self, name: &str) -> Result<()> {
+        self.tell("VolumeDriver.Remove", json!({ "Name": name }))
+    }
+
+    fn put_back(&self, _name: &str) -> Result<()> {
+        Ok(())
+    }
+
+    fn discard(&self, _name: &str) -> Result<()> {
+        Ok(())
+    }
+
+    fn filling_mark(&self, name: &str, _options: &Options) -> Option<PathBuf> {
+        Some(self.context.config.data_dir.join(format!("filling-{}", Digest::of(name.as_bytes()).hex())))
+    }
+}
+
+impl Volumes {
+    /// The plug-in behind the name of a driver, unless the engine has such a driver itself.
+    pub(super) fn external(&self, driver: &str) -> Option<External> {
+        let context = Arc::clone(&self.inner.context);
+        self.built_in(driver).is_none().then(|| External { context, name: driver.to_owned() })
+    }
+
+    /// Asks all plug-ins for a volume that the engine does not know.
+    pub(super) async fn locate(&self, name: &str) -> Option<VolumeRecord> {
+        let (plugins, request) = (&self.inner.context.config.plugins, json!({ "Name": name }));
+        let answers = plugins.survey::<Answer>(Kind::Volume, "VolumeDriver.Get", &request).await;
+        let (driver, described) =
+            answers.into_iter().find_map(|(driver, it)| Some((driver, it.ok()?.volume?)))?;
+        // Some plug-ins describe whatever they are asked for, as an empty volume.
+        let described = Some(described).filter(|described| described.name == name)?;
+        let is_global = self.external(&driver)?.is_global().await;
+        Some(described.record(driver, is_global))
+    }
+
+    /// A volume by name. A plug-in is asked what it has to say about it.
+    pub async fn inspect(&self, name: &str) -> Result<VolumeView> {
+        let missing = || Error::NoSuchVolume(name.to_owned());
+        let record = match self.known(name) {
+            Some(record) => record,
+            None => self.locate(name).await.ok_or_else(missing)?,
+        };
+        let Some(external) = self.external(&record.driver) else { return Ok(self.view(record)) };
+        let described = external.get(name).await?.ok_or_else(missing)?;
+        Ok(described.complete(self.view(record)))
+    }
+
+    /// As [`Volumes::list`], with the volumes that plug-ins have now. Also returns a warning for each that has not answered.
+    pub async fn list_all(&self, filters: &Filters) -> Result<(Vec<VolumeView>, Vec<String>)> {
+        let mut all: BTreeMap<String, VolumeView> =
+            self.list(filters)?.into_iter().map(|view| (view.name.clone(), view)).collect();
+        let plugins = &self.inner.context.config.plugins;
+        let mut warnings = Vec::new();
+        for (driver, answer) in plugins.survey::<Answer>(Kind::Volume, "VolumeDriver.List", &json!({})).await
+        {
+            let Ok(answer) = answer.inspect_err(|error| warnings.push(chain(error))) else { continue };
+            let mut listed: BTreeMap<String, Described> =
+                answer.volumes.into_iter().map(|described| (described.name.clone(), described)).collect();
+            let users = self.users();
+            all.retain(|name, it| {
+                it.driver != driver || listed.contains_key(name) || users.contains_key(name)
+            });
+            listed.retain(|name, _| !name.is_empty() && !lock(&self.inner.known).contains_key(name));
+            let Some(external) = self.external(&driver).filter(|_| !listed.is_empty()) else { continue };
+            let is_global = external.is_global().await;
+            for (name, described) in listed {
+                let view = self.view(described.record(driver.clone(), is_global));
+                if filter::volume(&view, filters, false) {
+                    all.entry(name).or_insert(described.complete(view));
+                }
+            }
+        }
+        Ok((all.into_values().collect(), warnings))
+    }
+}
+
+impl Described {
+    fn record(&self, driver: String, is_global: bool) -> VolumeRecord {
+        let created = self.created_at.parse().unwrap_or_else(|_| Timestamp::now());
+        VolumeRecord { is_global, ..VolumeRecord::bare(self.name.clone(), driver, created) }
+    }
+
+    fn complete(self, view: VolumeView) -> VolumeView {
+        let created = self.created_at.parse().unwrap_or(view.created);
+        VolumeView { mountpoint: self.mountpoint.into(), created, status: self.status, ..view }
+    }
+}

@@ -1,0 +1,189 @@
+//! The use of volumes by containers. A container refers to its volumes from its creation to its removal, and has them mounted
+//! while it runs.
+
+use super::{Users, Volumes, fill, lock, named};
+use crate::context::random_id;
+use crate::error::{ErrorKind, Result, parameter};
+use crate::events::Event;
+use crate::record::{Table, VolumeRecord};
+use crate::request::VolumeRequest;
+use gantry_linux::root::{Links, Root};
+use gantry_model::container::{ContainerMount, MountSource as Source};
+use jiff::Timestamp;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::PathBuf;
+
+impl Volumes {
+    pub(super) fn users(&self) -> Users {
+        lock(&self.inner.users).clone()
+    }
+
+    /// Registers a container as a user of the volumes among its mounts.
+    pub(crate) fn hold(&self, container: &str, mounts: &[ContainerMount]) {
+        let mut users = lock(&self.inner.users);
+        for name in mounts.iter().filter_map(volume_of) {
+            users.entry(name.to_owned()).or_default().insert(container.to_owned());
+        }
+    }
+
+    /// Unregisters a container that was removed or never finished.
+    pub(crate) fn release(&self, container: &str) {
+        lock(&self.inner.users).retain(|_, containers| {
+            containers.remove(container);
+            !containers.is_empty()
+        });
+    }
+
+    /// Creates the volumes that a new container names, and fills empty ones from its image. Writes the
+    /// volumes' names to the mounts. From here on, the container counts as a user.
+    pub(crate) async fn prepare(
+        &self,
+        container: &str,
+        mounts: &mut [ContainerMount],
+        lower: &[PathBuf],
+    ) -> Result<()> {
+        for mount in mounts {
+            let Source::Volume { name, driver, options, labels, no_copy, subpath, anonymous } =
+                &mut mount.source
+            else {
+                continue;
+            };
+            let mut request = VolumeRequest {
+                name: Some(name.clone()),
+                driver: driver.clone(),
+                options: options.clone(),
+                labels: labels.clone(),
+            };
+            // After 404, clients would pull an image.
+            self.check(&mut request).map_err(|error| parameter(error.to_string()))?;
+            *name = named(&request)?;
+            let _alone = self.inner.locks.alone(name).await;
+            let owner = anonymous.then_some(container);
+            let ensured = self.ensure(name.clone(), request, *anonymous, owner).await;
+            let record = ensured.map_err(|error| match error.kind() {
+                ErrorKind::NotFound => parameter(error.whole()),
+                _ => error,
+            })?;
+            driver.clone_from(&record.driver);
+            lock(&self.inner.users).entry(name.clone()).or_default().insert(container.to_owned());
+            if !*no_copy {
+                let content = fill::Content { lower, path: &mount.destination, subpath };
+                self.fill(&record, content).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the anonymous volumes of a container whose creation failed.
+    pub(crate) async fn drop_of(&self, container: &str) {
+        let known = lock(&self.inner.known).clone();
+        for record in known.into_values().filter(|record| record.owner.as_deref() == Some(container)) {
+            if let Err(error) = self.remove(&record.name, true).await {
+                let error = error.whole();
+                tracing::warn!(volume = record.name, error, "remove a volume that nobody got");
+            }
+        }
+    }
+
+    /// Keeps an anonymous volume although its container is removed. This is written before any later record.
+    pub(crate) fn disown(&self, name: &str, used: Timestamp) {
+        let Some(record) = self.known(name).filter(|record| record.owner.is_some()) else { return };
+        let record = VolumeRecord { owner: None, released: Some(used), ..record };
+        drop(self.inner.context.records.put(Table::Volumes, name, &record));
+        self.know(record);
+    }
+
+    /// Mounts a volume for a running container. Returns the path of its content, or of a part of it. The part
+    /// is resolved beneath the volume, because containers write the content. The path refers to a descriptor,
+    /// so a container that replaces the part by a link meanwhile has no effect (CVE-2021-30465). Blocks.
+    pub(crate) fn mount(
+        &self,
+        name: &str,
+        subpath: &str,
+        container: &str,
+    ) -> Result<(PathBuf, Option<OwnedFd>)> {
+        let record = self.record(name)?;
+        self.take_over(&record);
+        let place = self.driver(&record.driver).mount(name, &record.options, container)?;
+        if subpath.is_empty() && place.inside.as_os_str().is_empty() {
+            return Ok((place.root, None));
+        }
+        let fd = place.open()?.open_path(subpath, Links::Follow)?;
+        let named = format!("/proc/{}/fd/{}", std::process::id(), fd.as_raw_fd());
+        Ok((named.into(), Some(fd)))
+    }
+
+    /// Notes that a container which an earlier engine has started still uses a volume. A plug-in knows that.
+    pub(crate) fn mount_again(&self, name: &str, container: &str) -> Result<()> {
+        match self.external(&self.record(name)?.driver) {
+            Some(_) => Ok(()),
+            None => self.mount(name, "", container).map(drop),
+        }
+    }
+
+    /// The content of a volume that no running container need have. It stays mounted until the second value is dropped. Blocks.
+    pub(crate) fn visit(&self, name: &str) -> Result<(Root, Visit)> {
+        let record = self.record(name)?;
+        let visit = Visit { volumes: self.clone(), name: name.to_owned(), user: random_id()? };
+        let place = self.driver(&record.driver).mount(name, &record.options, &visit.user)?;
+        Ok((place.open()?, visit))
+    }
+
+    /// Unregisters the run of a container. After the last one, a volume is unmounted. Blocks.
+    pub(crate) fn unmount(&self, mounts: &[ContainerMount], container: &str) {
+        for name in mounts.iter().filter_map(volume_of) {
+            self.unmount_one(name, container);
+        }
+    }
+
+    pub(super) fn unmount_one(&self, name: &str, user: &str) {
+        let Ok(record) = self.record(name) else { return };
+        if let Err(error) = self.driver(&record.driver).unmount(name, &record.options, user) {
+            tracing::warn!(volume = name, error = error.whole(), "unmount volume");
+        }
+    }
+
+    /// Publishes that a container that starts has mounted a volume.
+    pub(crate) fn tell_of_mount(&self, name: &str, container: &str, mount: &ContainerMount) {
+        let event = self
+            .use_of("mount", name, container)
+            .with("destination", &mount.destination)
+            .with("propagation", mount.propagation.to_string())
+            .with("read/write", mount.rw.to_string());
+        self.inner.context.publish(event);
+    }
+
+    /// Publishes that a container that has ended uses its volumes no more.
+    pub(crate) fn tell_of_unmounts(&self, mounts: &[ContainerMount], container: &str) {
+        for name in mounts.iter().filter_map(volume_of) {
+            self.inner.context.publish(self.use_of("unmount", name, container));
+        }
+    }
+
+    fn use_of(&self, action: &str, name: &str, container: &str) -> Event {
+        let driver = self.known(name).map_or_else(String::new, |record| record.driver);
+        Event::local("volume", action, name).with("container", container).with("driver", driver)
+    }
+}
+
+/// A use of a volume by the engine itself. Dropping it blocks.
+#[derive(Debug)]
+pub(crate) struct Visit {
+    volumes: Volumes,
+    name: String,
+    user: String,
+}
+
+impl Drop for Visit {
+    fn drop(&mut self) {
+        self.volumes.unmount_one(&self.name, &self.user);
+    }
+}
+
+/// The volume of a mount, if it has one.
+fn volume_of(mount: &ContainerMount) -> Option<&str> {
+    match &mount.source {
+        Source::Volume { name, .. } => Some(name),
+        _ => None,
+    }
+}

@@ -1,0 +1,77 @@
+//! Networks whose driver or whose addresses are a plug-in's (libnetwork's remote driver and remote IPAM).
+//!
+//! No lock is held while a plug-in is asked. Each thing that a plug-in gives is a debt of the network or the endpoint
+//! (`gantry_plugin::Debts`), so it is given back whatever dies in between.
+
+mod driver;
+mod ipam;
+
+pub(crate) use driver::{lend_back, move_in};
+
+use crate::error::{NetworkError, Result};
+use crate::networks::Networks;
+use gantry_model::network::NetworkSpec;
+use gantry_plugin::{Debts, Kind, Plugin};
+
+/// The built-in driver of addresses.
+pub(crate) const DEFAULT_IPAM: &str = "default";
+/// The driver of addresses that gives none. The network's plug-in does.
+pub(crate) const NULL_IPAM: &str = "null";
+
+const NETWORK: &str = "network ";
+const ENDPOINT: &str = "endpoint ";
+
+fn network_holder(network: &str) -> String {
+    format!("{NETWORK}{network}")
+}
+
+fn endpoint_holder(sandbox: &str, network: &str) -> String {
+    format!("{ENDPOINT}{sandbox} {network}")
+}
+
+/// The plug-in that hands out the addresses of a network, if it has one.
+fn ipam_of(spec: &NetworkSpec) -> Option<&str> {
+    Some(spec.ipam.driver.as_str()).filter(|name| !matches!(*name, "" | DEFAULT_IPAM | NULL_IPAM))
+}
+
+impl Networks {
+    fn debts(&self) -> Debts<'_> {
+        self.config.plugins.debts()
+    }
+
+    fn plugin(&self, kind: Kind, name: &str) -> Result<Plugin> {
+        gantry_plugin::wait(self.config.plugins.find(kind, name)).map_err(|error| match error {
+            gantry_plugin::Error::NotFound(name) => NetworkError::UnknownDriver(name),
+            other => other.into(),
+        })
+    }
+
+    /// Whether a plug-in drives the network with this id. It gets all options of an endpoint.
+    pub fn is_of_plugin(&self, network: &str) -> bool {
+        self.lock()
+            .networks
+            .get(network)
+            .is_some_and(|it| crate::drivers::find(&it.network.spec.driver).is_err())
+    }
+
+    /// Gives back what plug-ins have given a network. Blocks.
+    pub(crate) fn settle_network(&self, network: &str) {
+        self.debts().settle(&network_holder(network));
+    }
+
+    /// Gives back what plug-ins have given a sandbox in a network. Blocks.
+    pub(crate) fn settle_endpoint(&self, sandbox: &str, network: &str) {
+        self.debts().settle(&endpoint_holder(sandbox, network));
+    }
+
+    /// Gives back what belongs to no network and no endpoint any more.
+    pub(crate) fn settle_strays(&self) {
+        let inner = self.lock();
+        self.debts().settle_others(ENDPOINT, |holder| {
+            let (sandbox, network) = holder.split_once(' ').unwrap_or_default();
+            let endpoints = inner.sandboxes.get(sandbox).into_iter().flat_map(|record| &record.endpoints);
+            endpoints.into_iter().any(|it| it.endpoint.network_id == network)
+        });
+        self.debts().settle_others(NETWORK, |network| inner.networks.contains_key(network));
+    }
+}

@@ -1,0 +1,272 @@
+//! Networks and endpoints of a plug-in. It makes a link on the node and names it. The link is moved into the sandbox, and
+//! moved back before the plug-in takes it away.
+
+use super::{endpoint_holder, network_holder};
+use crate::definition::{self, Layout};
+use crate::drivers::{self, Wiring};
+use crate::endpoint::{Planned, interface};
+use crate::error::{NetworkError, Result, kernel};
+use crate::host::Host;
+use crate::networks::{Local, Networks};
+use crate::sandbox::{Attachment, Endpoint, EndpointAddress, PortSpec};
+use crate::store::{EndpointRecord, SandboxRecord};
+use gantry_linux::netlink::Socket;
+use gantry_linux::netlink::link::{Change, Mac, change};
+use gantry_linux::netns::NetNs;
+use gantry_model::overlay::{IpFamily, Subnet};
+use gantry_plugin::{Kind, Nothing, Plugin, wait};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::os::fd::AsFd;
+
+const CREATE_ENDPOINT: &str = "NetworkDriver.CreateEndpoint";
+const JOIN: &str = "NetworkDriver.Join";
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Created {
+    interface: Interface,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Interface {
+    address: String,
+    #[serde(rename = "AddressIPv6")]
+    address_ipv6: String,
+    mac_address: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Joined {
+    interface_name: InterfaceName,
+    gateway: String,
+    #[serde(rename = "GatewayIPv6")]
+    gateway_ipv6: String,
+    static_routes: Vec<StaticRoute>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct InterfaceName {
+    src_name: String,
+    dst_prefix: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct StaticRoute {
+    destination: String,
+    next_hop: String,
+}
+
+impl Networks {
+    fn borrow<A: DeserializeOwned + Send>(
+        &self,
+        plugin: &Plugin,
+        holder: &str,
+        call: (&str, Value),
+        undo: (&str, &Value),
+    ) -> gantry_plugin::Result<A> {
+        wait(self.debts().borrow(holder, (plugin, Kind::Network), call, (undo.0, undo.1.clone())))
+    }
+
+    /// The plug-in behind a driver's name, unless the driver is built in.
+    pub(crate) fn driver_plugin(&self, driver: &str) -> Result<Option<Plugin>> {
+        if drivers::find(driver).is_ok() {
+            return Ok(None);
+        }
+        let plugin = self.plugin(Kind::Network, driver)?;
+        // Docker begins with this call, and some plug-ins set themselves up in it.
+        wait(plugin.call::<Nothing>("NetworkDriver.GetCapabilities", &()))?;
+        Ok(Some(plugin))
+    }
+
+    /// Lets a plug-in create a network. After an error the network has to be settled.
+    pub(crate) fn create_at(&self, plugin: &Plugin, local: &Local) -> Result<()> {
+        let (id, spec) = (&local.network.id, &local.network.spec);
+        let data = |family| -> Vec<Value> {
+            let configs = &spec.ipam.config;
+            let layouts = local.driven.layouts().iter().filter(|layout| layout.subnet.family() == family);
+            let one = |Layout { subnet, gateway, .. }: &Layout| {
+                let own = configs.iter().filter(|config| Subnet::parse(&config.subnet).ok() == Some(*subnet));
+                let within = |ip: IpAddr| Subnet::new(ip, subnet.prefix());
+                let aux = own.flat_map(|config| &config.aux_addresses);
+                let aux: BTreeMap<_, _> =
+                    aux.map(|(name, ip)| (name, definition::address(ip).ok().map(within))).collect();
+                json!({ "AddressSpace": "LocalDefault", "Pool": subnet, "Gateway": gateway.map(within), "AuxAddresses": aux })
+            };
+            layouts.map(one).collect()
+        };
+        let mut four = data(IpFamily::V4);
+        if spec.ipam.driver == super::NULL_IPAM {
+            // By this pool plug-ins know that the addresses are theirs.
+            four.push(json!({ "AddressSpace": super::NULL_IPAM, "Pool": "0.0.0.0/0" }));
+        }
+        let mut options = json!({
+            "com.docker.network.generic": spec.options,
+            crate::options::ENABLE_IPV4: spec.enable_ipv4,
+            crate::options::ENABLE_IPV6: spec.enable_ipv6,
+        });
+        if spec.internal {
+            options["com.docker.network.internal"] = true.into();
+        }
+        let request =
+            json!({ "NetworkID": id, "Options": options, "IPv4Data": four, "IPv6Data": data(IpFamily::V6) });
+        let (holder, undo) =
+            (network_holder(id), ("NetworkDriver.DeleteNetwork", &json!({ "NetworkID": id })));
+        self.borrow::<Nothing>(plugin, &holder, ("NetworkDriver.CreateNetwork", request), undo)?;
+        Ok(self.debts().secure(&holder)?)
+    }
+
+    /// Lets plug-ins make their endpoints of a sandbox, and writes what they have decided into the plans and the record.
+    pub(crate) fn join_plugins(&self, record: &mut SandboxRecord, planned: &mut [Planned]) -> Result<()> {
+        for plan in planned {
+            let Wiring::Plugin { driver } = &plan.wiring else { continue };
+            let plugin = self.plugin(Kind::Network, driver)?;
+            self.join(&plugin, record, plan)?;
+            let joined = &plan.record;
+            let replace = |record: &mut SandboxRecord| {
+                let own = record.endpoints.iter_mut().filter(|it| it.endpoint.id == joined.endpoint.id);
+                own.for_each(|it| it.clone_from(joined));
+            };
+            replace(record);
+            if let Some(known) = self.lock().sandboxes.get_mut(&record.spec.id) {
+                replace(known);
+                self.store.keep_sandbox(known)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn join(&self, plugin: &Plugin, record: &SandboxRecord, plan: &mut Planned) -> Result<()> {
+        let (wanted, endpoint) = (plan.wanted.clone(), &mut plan.record.endpoint);
+        let holder = endpoint_holder(&record.spec.id, &endpoint.network_id);
+        let ids = json!({ "NetworkID": endpoint.network_id, "EndpointID": endpoint.id });
+        let with = |more: &[(&str, Value)]| {
+            let mut request = ids.clone();
+            more.iter().for_each(|(key, value)| request[*key] = value.clone());
+            request
+        };
+        let options = ("Options", endpoint_options(&wanted, &record.spec.publish));
+        let address = |family| endpoint.address(family).map(|it| it.ip.to_string()).unwrap_or_default();
+        let own = json!({ "Address": address(IpFamily::V4), "AddressIPv6": address(IpFamily::V6), "MacAddress": endpoint.mac });
+        let create = (CREATE_ENDPOINT, with(&[("Interface", own), options.clone()]));
+        let created: Created =
+            self.borrow(plugin, &holder, create, ("NetworkDriver.DeleteEndpoint", &ids))?;
+        created.interface.complete(endpoint).map_err(|why| plugin.invalid(CREATE_ENDPOINT, why))?;
+
+        let join = (JOIN, with(&[("SandboxKey", json!(self.store.netns(&record.spec.id))), options.clone()]));
+        let joined: Joined = self.borrow(plugin, &holder, join, ("NetworkDriver.Leave", &ids))?;
+        self.follow(joined, record, plan).map_err(|error| plugin.invalid(JOIN, crate::chain(&error)))?;
+
+        if plan.record.endpoint.addresses.iter().any(|address| address.gateway.is_some()) {
+            let program = ("NetworkDriver.ProgramExternalConnectivity", with(&[options]));
+            match self.borrow::<Nothing>(
+                plugin,
+                &holder,
+                program,
+                ("NetworkDriver.RevokeExternalConnectivity", &ids),
+            ) {
+                Err(error) if matches!(error.failure(), Some(gantry_plugin::Failure::Unknown)) => {}
+                other => drop(other?),
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the answer to a join into a plan.
+    fn follow(&self, joined: Joined, record: &SandboxRecord, plan: &mut Planned) -> Result<()> {
+        let address =
+            |text: &str| Some(text).filter(|it| !it.is_empty()).map(definition::address).transpose();
+        let InterfaceName { src_name, dst_prefix } = &joined.interface_name;
+        let link = self.host.link(&definition::link_name(src_name)?)?;
+        let link = link.ok_or_else(|| NetworkError::Invalid(format!("the node has no link {src_name}")))?;
+        let endpoint = &mut plan.record.endpoint;
+        if endpoint.mac.is_empty() {
+            endpoint.mac = link.mac.to_string();
+        }
+        if !dst_prefix.is_empty() {
+            let mut others = record.clone();
+            others.endpoints.retain(|it| it.endpoint.id != endpoint.id);
+            endpoint.interface = definition::link_name(&interface(&others, &plan.wanted, dst_prefix)?)?;
+        }
+        let gateways = [address(&joined.gateway)?, address(&joined.gateway_ipv6)?];
+        for own in &mut endpoint.addresses {
+            own.gateway = gateways.into_iter().flatten().find(|ip| IpFamily::of(*ip) == own.ip.family());
+        }
+        for route in &joined.static_routes {
+            let to = Subnet::parse(&route.destination)
+                .map_err(|error| NetworkError::Invalid(error.to_string()))?;
+            plan.routes.push((to.network(), address(&route.next_hop)?.filter(|ip| !ip.is_unspecified())));
+        }
+        plan.record.lent = link.name;
+        Ok(())
+    }
+}
+
+impl Interface {
+    /// Takes what the endpoint does not have yet. What it has must not change.
+    fn complete(&self, endpoint: &mut Endpoint) -> Result<(), String> {
+        for text in [&self.address, &self.address_ipv6].into_iter().filter(|text| !text.is_empty()) {
+            let ip = Subnet::parse(text).map_err(|error| error.to_string())?;
+            match endpoint.address(ip.family()) {
+                None => endpoint.addresses.push(EndpointAddress { ip, gateway: None }),
+                Some(own) if own.ip == ip => {}
+                Some(own) => return Err(format!("it has changed the address {} to {ip}", own.ip)),
+            }
+        }
+        if self.mac_address.is_empty() {
+            return Ok(());
+        }
+        let mac = Mac::parse(&self.mac_address)
+            .ok_or_else(|| format!("{:?} is no MAC address", self.mac_address))?;
+        if !endpoint.mac.is_empty() && endpoint.mac != mac.to_string() {
+            return Err(format!("it has changed the MAC address {} to {mac}", endpoint.mac));
+        }
+        endpoint.mac = mac.to_string();
+        Ok(())
+    }
+}
+
+/// The user's options, and the container's ports: publishing them is the plug-in's work.
+fn endpoint_options(wanted: &Attachment, ports: &[PortSpec]) -> Value {
+    let mapping = |port: &PortSpec| {
+        json!({
+            "Proto": port.protocol.number(), "IP": "", "Port": port.container_port,
+            "HostIP": port.host_ip.map(|ip| ip.to_string()).unwrap_or_default(),
+            "HostPort": port.host_ports.0, "HostPortEnd": port.host_ports.1,
+        })
+    };
+    let exposed = |port: &PortSpec| json!({ "Proto": port.protocol.number(), "Port": port.container_port });
+    let mut options = json!(wanted.options);
+    options["com.docker.network.portmap"] = ports.iter().map(mapping).collect();
+    options["com.docker.network.endpoint.exposedports"] = ports.iter().map(exposed).collect();
+    options
+}
+
+/// Moves a plug-in's link into its sandbox.
+pub(crate) fn move_in(host: &Host, netns: &NetNs, record: &EndpointRecord) -> Result<()> {
+    let EndpointRecord { endpoint, lent, .. } = record;
+    let link =
+        host.link(lent)?.ok_or_else(|| NetworkError::Invalid(format!("the node has no link {lent}")))?;
+    let (name, mac) =
+        (Some(endpoint.interface.as_str()), Mac::parse(&endpoint.mac).filter(|mac| *mac != link.mac));
+    let moved = Change { netns: Some(netns.as_fd()), name, mac, ..Change::default() };
+    host.route(lent, |socket| socket.request(change(link.index, moved)))
+}
+
+/// Moves the links of plug-ins back to the node, under their first names. A real device must not go with the sandbox.
+pub(crate) fn lend_back(host: &Host, netns: &NetNs, endpoints: &[EndpointRecord]) -> Result<()> {
+    for EndpointRecord { endpoint, lent, .. } in endpoints.iter().filter(|it| !it.lent.is_empty()) {
+        let mut socket = netns.run(Socket::route)?.map_err(kernel("of a sandbox"))?;
+        let Some(link) = socket.link(&endpoint.interface).map_err(kernel(lent))? else { continue };
+        let moved = Change { netns: Some(host.netns().as_fd()), name: Some(lent), ..Change::default() };
+        socket.request(change(link.index, moved)).map_err(kernel(lent))?;
+    }
+    Ok(())
+}

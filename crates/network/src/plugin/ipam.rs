@@ -1,0 +1,231 @@
+//! Subnets and addresses from a plug-in. The node's own records take each of them too, so an address that a plug-in gives
+//! twice is refused.
+
+use super::{endpoint_holder, ipam_of, network_holder};
+use crate::definition;
+use crate::error::Result;
+use crate::local::find;
+use crate::networks::{Networks, random_id};
+use crate::sandbox::Attachment;
+use gantry_model::network::{IpamConfig, NetworkSpec};
+use gantry_model::overlay::{IpFamily, Subnet};
+use gantry_plugin::{Kind, Plugin, wait};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+const REQUEST_POOL: &str = "IpamDriver.RequestPool";
+const REQUEST_ADDRESS: &str = "IpamDriver.RequestAddress";
+/// The kind of an address, and the key under which a pool may name its gateway.
+const GATEWAY: &str = "com.docker.network.gateway";
+const MAC_ADDRESS: &str = "com.docker.network.endpoint.macaddress";
+
+/// What a network has got from its plug-in.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Leased {
+    pools: Vec<Pool>,
+    needs_mac: bool,
+    /// Whether the plug-in forgets everything when it ends, and has to be told again.
+    needs_replay: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Pool {
+    id: String,
+    subnet: Subnet,
+    /// The request that gives this very pool.
+    request: Value,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Answer {
+    #[serde(rename = "RequiresMACAddress")]
+    requires_mac_address: bool,
+    requires_request_replay: bool,
+    local_default_address_space: String,
+    #[serde(rename = "PoolID")]
+    pool_id: String,
+    pool: String,
+    address: String,
+    data: BTreeMap<String, String>,
+}
+
+fn ask(plugin: &Plugin, method: &str, request: &Value) -> gantry_plugin::Result<Answer> {
+    wait(plugin.call(method, request))
+}
+
+impl Networks {
+    /// Fills the subnets of a new network, if a plug-in gives them.
+    pub(crate) fn lease_pools(&self, network: &str, spec: &mut NetworkSpec) -> Result<()> {
+        let Some(name) = ipam_of(spec).filter(|_| !spec.config_only) else { return Ok(()) };
+        let (plugin, holder) = (self.plugin(Kind::Ipam, name)?, network_holder(network));
+        let capabilities = match ask(&plugin, "IpamDriver.GetCapabilities", &Value::Null) {
+            Err(error) if error.is_refusal() => Answer::default(),
+            other => other?,
+        };
+        let space =
+            ask(&plugin, "IpamDriver.GetDefaultAddressSpaces", &Value::Null)?.local_default_address_space;
+        let (mut pools, mut configs) = (Vec::new(), Vec::new());
+        for family in spec.families() {
+            let mut config = definition::config_of(spec, family)?.cloned().unwrap_or_default();
+            let request = json!({
+                "AddressSpace": space, "Pool": config.subnet, "SubPool": config.ip_range,
+                "Options": spec.ipam.options, "V6": family == IpFamily::V6,
+            });
+            pools.push(self.lease_pool(&plugin, &holder, request, family, &mut config)?);
+            configs.push(config);
+        }
+        spec.ipam.config = configs;
+        let (needs_mac, needs_replay) =
+            (capabilities.requires_mac_address, capabilities.requires_request_replay);
+        self.debts().remember(&holder, &Leased { pools, needs_mac, needs_replay })?;
+        Ok(self.debts().secure(&holder)?)
+    }
+
+    /// Gets a pool, its gateway and its auxiliary addresses, and writes them into the configuration.
+    fn lease_pool(
+        &self,
+        plugin: &Plugin,
+        holder: &str,
+        mut request: Value,
+        family: IpFamily,
+        config: &mut IpamConfig,
+    ) -> Result<Pool> {
+        let answer = ask(plugin, REQUEST_POOL, &request)?;
+        self.debts().owe(
+            holder,
+            plugin,
+            Kind::Ipam,
+            "IpamDriver.ReleasePool",
+            json!({ "PoolID": answer.pool_id }),
+        )?;
+        let is_asked =
+            |subnet: &Subnet| Subnet::parse(&config.subnet).ok().is_none_or(|asked| asked == *subnet);
+        let subnet = Subnet::parse(&answer.pool).ok().map(Subnet::network);
+        let subnet = subnet.filter(|it| it.family() == family && is_asked(it));
+        let wrong = || {
+            plugin.invalid(
+                REQUEST_POOL,
+                format!("{:?} is not the {family} subnet that was asked for", answer.pool),
+            )
+        };
+        let subnet = subnet.ok_or_else(wrong)?;
+        config.subnet = subnet.to_string();
+        request["Pool"] = config.subnet.clone().into();
+        let pool = Pool { id: answer.pool_id, subnet, request };
+        let wanted = |text: &str| Some(text).filter(|it| !it.is_empty()).map(definition::address).transpose();
+        let gateway = match answer.data.get(GATEWAY).filter(|_| config.gateway.is_empty()) {
+            Some(named) => definition::address(named)?,
+            None => self.lease(
+                plugin,
+                holder,
+                &pool,
+                wanted(&config.gateway)?,
+                json!({ "RequestAddressType": GATEWAY }),
+            )?,
+        };
+        config.gateway = gateway.to_string();
+        for address in config.aux_addresses.values() {
+            self.lease(plugin, holder, &pool, wanted(address)?, Value::Null)?;
+        }
+        Ok(pool)
+    }
+
+    /// Gets one address.
+    fn lease(
+        &self,
+        plugin: &Plugin,
+        holder: &str,
+        pool: &Pool,
+        wanted: Option<IpAddr>,
+        options: Value,
+    ) -> gantry_plugin::Result<IpAddr> {
+        let asked = wanted.map(|ip| ip.to_string()).unwrap_or_default();
+        let answer = ask(
+            plugin,
+            REQUEST_ADDRESS,
+            &json!({ "PoolID": pool.id, "Address": asked, "Options": options }),
+        )?;
+        let invalid = |why: &str| plugin.invalid(REQUEST_ADDRESS, format!("{:?} {why}", answer.address));
+        let given = definition::address(&answer.address).map_err(|_| invalid("is no address"))?;
+        if self
+            .lock()
+            .sandboxes
+            .values()
+            .flat_map(crate::networks::addresses_of)
+            .any(|used| used.address == given && holder.ends_with(used.network))
+        {
+            // It must not be released: another container has it.
+            return Err(invalid("is in use already"));
+        }
+        let release = json!({ "PoolID": pool.id, "Address": given });
+        self.debts().owe(holder, plugin, Kind::Ipam, "IpamDriver.ReleaseAddress", release)?;
+        match pool.subnet.contains(given) && wanted.is_none_or(|wanted| wanted == given) {
+            true => Ok(given),
+            false => Err(invalid(&format!("is not the address that was asked for in {}", pool.subnet))),
+        }
+    }
+
+    /// The attachment with addresses from the network's plug-in, if it has one. After an error the endpoint has to be settled.
+    pub(crate) fn lease_addresses(&self, sandbox: &str, wanted: &Attachment) -> Result<Attachment> {
+        let mut attachment = wanted.clone();
+        let network = find(&self.lock(), &wanted.network).map(|local| local.network.clone());
+        let Some((network, name)) = network.as_ref().ok().and_then(|it| Some((it, ipam_of(&it.spec)?)))
+        else {
+            return Ok(attachment);
+        };
+        let (plugin, holder) = (self.plugin(Kind::Ipam, name)?, endpoint_holder(sandbox, &network.id));
+        let lost = || {
+            plugin.invalid(
+                REQUEST_ADDRESS,
+                format!("the pools of network {} are not on record", network.spec.name),
+            )
+        };
+        let leased: Leased = self.debts().recall(&network_holder(&network.id)).ok_or_else(lost)?;
+        if leased.needs_mac && attachment.mac.is_none() {
+            let digits = random_id()?;
+            let pairs: Vec<&str> = (0..5).map(|at| &digits[2 * at..2 * at + 2]).collect();
+            attachment.mac = Some(format!("02:{}", pairs.join(":")));
+        }
+        let options = json!(BTreeMap::from_iter(attachment.mac.iter().map(|mac| (MAC_ADDRESS, mac))));
+        attachment.addresses.retain(|ip| !leased.pools.iter().any(|pool| pool.subnet.contains(*ip)));
+        for pool in &leased.pools {
+            let fixed = wanted.addresses.iter().copied().find(|ip| pool.subnet.contains(*ip));
+            let lease = || self.lease(&plugin, &holder, pool, fixed, options.clone());
+            let given = lease().or_else(|error| match leased.needs_replay && error.is_refusal() {
+                true => self
+                    .replay(&plugin, &network.id, &network.spec, pool)
+                    .ok()
+                    .ok_or(error)
+                    .and_then(|()| lease()),
+                false => Err(error),
+            });
+            attachment.addresses.push(given?);
+        }
+        Ok(attachment)
+    }
+
+    /// Tells a plug-in that has forgotten a pool what is taken in it.
+    fn replay(
+        &self,
+        plugin: &Plugin,
+        network: &str,
+        spec: &NetworkSpec,
+        pool: &Pool,
+    ) -> gantry_plugin::Result<()> {
+        ask(plugin, REQUEST_POOL, &pool.request)?;
+        let fixed =
+            spec.ipam.config.iter().flat_map(|config| config.aux_addresses.values().chain([&config.gateway]));
+        let fixed = fixed.filter_map(|text| definition::address(text).ok());
+        let members = self.members(network);
+        for ip in fixed
+            .chain(members.iter().flat_map(|it| it.endpoint.ips()))
+            .filter(|ip| pool.subnet.contains(*ip))
+        {
+            ask(plugin, REQUEST_ADDRESS, &json!({ "PoolID": pool.id, "Address": ip, "Options": null }))?;
+        }
+        Ok(())
+    }
+}
