@@ -19,6 +19,7 @@ pub mod network;
 pub mod node;
 pub mod panel;
 pub mod playground;
+pub mod plugin;
 pub mod prompt;
 pub mod prune;
 pub mod service;
@@ -92,6 +93,9 @@ pub enum Command {
     /// Manage networks
     #[command(subcommand)]
     Network(network::Network),
+    /// Manage plugins of the daemon
+    #[command(subcommand)]
+    Plugin(plugin::Plugin),
     /// Manage volumes
     #[command(subcommand)]
     Volume(volume::Volume),
@@ -214,6 +218,7 @@ impl Command {
             Command::Image(command) => command.run(context).await,
             Command::Builder(command) => command.run(context).await,
             Command::Network(command) => command.run(context).await,
+            Command::Plugin(command) => command.run(context).await,
             Command::Volume(command) => command.run(context).await,
             Command::System(command) => command.run(context).await,
             Command::Swarm(command) => command.run(context).await,

@@ -55,6 +55,8 @@ pub enum Kind {
     Network,
     /// Volume.
     Volume,
+    /// Managed plug-in.
+    Plugin,
     /// Node of the cluster.
     Node,
     /// Service of the cluster.
@@ -70,7 +72,7 @@ pub enum Kind {
 }
 
 /// In the order in which Docker looks a name up.
-const KINDS: [(Kind, &str); 10] = [
+const KINDS: [(Kind, &str); 11] = [
     (Kind::Container, "container"),
     (Kind::Image, "image"),
     (Kind::Network, "network"),
@@ -78,6 +80,7 @@ const KINDS: [(Kind, &str); 10] = [
     (Kind::Service, "service"),
     (Kind::Task, "task"),
     (Kind::Node, "node"),
+    (Kind::Plugin, "plugin"),
     (Kind::Secret, "secret"),
     (Kind::Config, "config"),
     (Kind::Job, "job"),
@@ -92,6 +95,7 @@ pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) ->
             Call::get(format!("/networks/{}", segment(name))).query(Query::new().set("verbose", details))
         }
         Kind::Volume => Call::get(format!("/volumes/{}", segment(name))),
+        Kind::Plugin => Call::get(format!("/plugins/{}/json", image_path(name))),
         Kind::Node if name == "self" => {
             let info: Value = context.client.get("/info").await?;
             let id = crate::json::At::text(&info, "Swarm.NodeID").to_owned();

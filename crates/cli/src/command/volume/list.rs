@@ -31,6 +31,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 pub async fn read(filters: &[String], context: &Context) -> Result<Vec<VolumeInfo>> {
     let query = Query::new().filters(filters)?;
     let answer: VolumeList = context.client.json(Call::get("/volumes").query(query)).await?;
+    answer.warnings.iter().flatten().for_each(|warning| eprintln!("WARNING: {warning}"));
     Ok(answer.volumes)
 }
 

@@ -1,0 +1,44 @@
+//! `gantry plugin create`
+
+use crate::client::{Call, Query};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::pipe::pipe;
+use crate::table;
+use clap::Args;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Compress the files on their way to the daemon (accepted, without effect)
+    #[arg(long, hide = true)]
+    compress: bool,
+    /// Name of the new plugin
+    plugin: String,
+    /// Folder with config.json and rootfs
+    #[arg(value_name = "PLUGIN-DATA-DIR")]
+    folder: PathBuf,
+}
+
+/// Sends the folder.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let Arguments { plugin, folder, .. } = arguments;
+    for path in ["config.json", "rootfs"].map(|name| folder.join(name)) {
+        path.metadata().map_err(Error::io(format!("read {}", path.display())))?;
+    }
+    let (archive, writer) =
+        pipe(move |to| pack(&folder, to).map_err(Error::io(format!("pack {}", folder.display()))));
+    let call = Call::post("/plugins/create").query(Query::new().set("name", &plugin));
+    let sent = context.client.act(call.stream(archive, "application/x-tar")).await;
+    writer.end().await.and(sent).map(|()| table::line(&plugin))
+}
+
+fn pack(folder: &Path, to: &mut dyn Write) -> io::Result<()> {
+    let mut archive = tar::Builder::new(to);
+    archive.append_path_with_name(folder.join("config.json"), "config.json")?;
+    archive.follow_symlinks(false);
+    archive.append_dir_all("rootfs", folder.join("rootfs").canonicalize()?)?;
+    archive.finish()
+}
