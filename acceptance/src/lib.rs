@@ -16,6 +16,7 @@ pub mod made_registry;
 pub mod newest;
 pub mod nodes;
 pub mod packages;
+pub mod plugin;
 pub mod private_registry;
 pub mod programs;
 pub mod random;

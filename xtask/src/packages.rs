@@ -16,6 +16,9 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "crun", shown_by: &["/usr/bin/crun"] },
     Package { name: "iproute2", shown_by: &["/usr/bin/ip", "/bin/ip", "/usr/sbin/ip", "/sbin/ip"] },
     Package { name: "nftables", shown_by: &["/usr/sbin/nft"] },
+    Package { name: "rclone", shown_by: &["/usr/bin/rclone"] },
+    Package { name: "fuse3", shown_by: &["/usr/bin/fusermount3"] },
+    Package { name: "bindfs", shown_by: &["/usr/bin/bindfs"] },
     Package { name: "zsh", shown_by: &["/usr/bin/zsh", "/bin/zsh"] },
     Package { name: "fish", shown_by: &["/usr/bin/fish"] },
     Package {

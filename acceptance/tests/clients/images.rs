@@ -3,7 +3,7 @@
 
 use acceptance::image::{Rootfs, busybox};
 use acceptance::nodes::{Nodes, gantry};
-use acceptance::wait;
+use acceptance::{plugin, wait};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -26,6 +26,8 @@ pub enum Kind {
     Python,
     /// Busybox and Gantry's registry, which accepts the settings of Docker's.
     Registry,
+    /// No image, but a volume plug-in. Only the mirror has it.
+    Plugin,
 }
 
 /// A registry that takes the place of Docker Hub. It stops on drop.
@@ -61,12 +63,20 @@ impl Drop for Mirror {
 
 fn provide(nodes: &Nodes, name: &str, kind: Kind) {
     let docker = nodes.docker(1);
+    if kind == Kind::Plugin {
+        let (folder, there) =
+            (plugin::write(&nodes.path("plugin"), &plugin::volumes()), format!("{MIRROR}/{name}"));
+        for line in [format!("create {there} {folder}"), format!("push {there}"), format!("rm {there}")] {
+            docker.ok(&format!("plugin {line}"));
+        }
+        return;
+    }
     let archive = nodes.path(&format!("{kind:?}.tar"));
     if !archive.exists() {
         std::fs::write(&archive, rootfs(kind)).unwrap_or_else(|e| panic!("write {}: {e}", archive.display()));
     }
     let command = match kind {
-        Kind::Busybox => r#"CMD ["sh"]"#,
+        Kind::Busybox | Kind::Plugin => r#"CMD ["sh"]"#,
         Kind::Bash => r#"CMD ["/bin/bash"]"#,
         Kind::Hello => r#"CMD ["/hello"]"#,
         // The real image takes seconds to start. aiodocker's tests inspect the service during that time and
@@ -87,7 +97,7 @@ fn rootfs(kind: Kind) -> Vec<u8> {
     let names: Vec<&str> = names.lines().filter(|name| *name != "busybox").collect();
     let mut rootfs = Rootfs::with_busybox(&names);
     match kind {
-        Kind::Busybox => {}
+        Kind::Busybox | Kind::Plugin => {}
         Kind::Bash => add_program(&mut rootfs, Path::new("/bin/bash"), "bin/bash"),
         Kind::Hello => rootfs.file("hello", 0o755, b"#!/bin/sh\necho Hello from Docker!\n"),
         Kind::Python => add_python(&mut rootfs),

@@ -21,6 +21,7 @@ const FOR_DOCKER_PY: &[(&str, Kind)] = &[
     ("alpine:3.10", Kind::Busybox),
     ("busybox:latest", Kind::Busybox),
     ("hello-world:latest", Kind::Hello),
+    ("vieux/sshfs:latest", Kind::Plugin),
 ];
 const FOR_AIODOCKER: &[(&str, Kind)] = &[
     ("alpine:latest", Kind::Busybox),

@@ -1,0 +1,57 @@
+//! Folders for `docker plugin create`. Their programs are this machine's: each plug-in mounts its `/usr`.
+
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+
+/// The examples of docs/plugins.md.
+pub fn examples() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/plugins")
+}
+
+/// A mount of the host, as a configuration has it.
+pub fn mount(source: &Path, destination: &str, access: &str) -> Value {
+    json!({ "source": source, "destination": destination, "type": "bind", "options": ["rbind", access] })
+}
+
+/// The configuration of a plug-in of a kind, such as `volumedriver`. It listens at `/run/docker/plugins/p.sock`.
+pub fn config(kind: &str, entrypoint: &[&str]) -> Value {
+    json!({
+        "description": format!("a {kind} for tests"),
+        "interface": { "types": [format!("docker.{kind}/1.0")], "socket": "p.sock" },
+        "entrypoint": entrypoint,
+        "mounts": [mount(Path::new("/usr"), "/usr", "ro")],
+        "env": [{ "name": "DEBUG", "value": "0", "settable": ["value"] }],
+    })
+}
+
+/// The same for one of the examples, which gets its socket and one more argument.
+pub fn example(kind: &str, script: &str, argument: &str) -> Value {
+    config(
+        kind,
+        &["/usr/bin/python3", "-B", &format!("/{script}.py"), "/run/docker/plugins/p.sock", argument],
+    )
+}
+
+/// The example for volumes.
+pub fn volumes() -> Value {
+    let mut config = example("volumedriver", "volume", "/mnt/volumes");
+    config["propagatedMount"] = "/mnt/volumes".into();
+    config
+}
+
+/// Writes a folder with this configuration. Its root file system has the examples.
+pub fn write(folder: &Path, config: &Value) -> String {
+    let rootfs = folder.join("rootfs");
+    let write = || {
+        std::fs::create_dir_all(rootfs.join("tmp"))?;
+        for name in ["bin", "sbin", "lib", "lib64"] {
+            std::os::unix::fs::symlink(Path::new("usr").join(name), rootfs.join(name))?;
+        }
+        for script in std::fs::read_dir(examples())?.flatten().filter(|entry| entry.path().is_file()) {
+            std::fs::copy(script.path(), rootfs.join(script.file_name()))?;
+        }
+        std::fs::write(folder.join("config.json"), config.to_string())
+    };
+    write().unwrap_or_else(|e| panic!("write {}: {e}", folder.display()));
+    folder.display().to_string()
+}

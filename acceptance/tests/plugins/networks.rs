@@ -1,0 +1,122 @@
+//! Network and IPAM plug-ins.
+
+use crate::{Bench, SOON};
+use acceptance::suite::Case;
+use acceptance::wait;
+use serde_json::json;
+use std::process::{Command, Stdio};
+
+const JOIN: &str = "NetworkDriver.Join";
+const REQUEST: &str = "IpamDriver.RequestAddress";
+const RELEASE: &str = "IpamDriver.ReleaseAddress";
+
+pub const CASES: &[Case<()>] = &[
+    ("containers find each other in a network of two plug-ins, which get everything back", whole_life),
+    ("a network plug-in that refuses, lies or hangs leaves nothing behind", faults_of_the_driver),
+    ("an IPAM plug-in that lies is refused, and one that forgets is told again", faults_of_addresses),
+];
+
+/// The links of the example on the node.
+fn links(bench: &Bench) -> Vec<String> {
+    let mut command = Command::new("ip");
+    command.args(["-brief", "link"]).stdout(Stdio::piped());
+    let text =
+        String::from_utf8(bench.nodes.spawn_on(1, command).wait_with_output().unwrap().stdout).unwrap();
+    text.lines().filter(|line| line.starts_with('p')).map(|line| line[..2].to_owned()).collect()
+}
+
+fn address(bench: &Bench, container: &str) -> String {
+    bench.docker().inspect(container)["NetworkSettings"]["Networks"]["n"]["IPAddress"]
+        .as_str()
+        .unwrap()
+        .to_owned()
+}
+
+fn whole_life(_: &()) {
+    let bench = Bench::new(&[]).with_image();
+    let (docker, wire, pool) =
+        (bench.docker(), bench.start("network", "wire", &[]), bench.start("ipam", "pool", &[]));
+    bench.refuses("network create -d pool n", &["plugin pool is no network plugin"]);
+    docker.ok("network create -d wire --ipam-driver pool -o colour=red --ipam-opt shade=dark n");
+    let created = &wire.calls("NetworkDriver.CreateNetwork")[0];
+    assert_eq!(created["Options"]["com.docker.network.generic"], json!({ "colour": "red" }));
+    assert_eq!(created["IPv4Data"][0]["Gateway"], "10.213.0.254/24");
+    assert_eq!(pool.calls("IpamDriver.RequestPool")[0]["Options"], json!({ "shade": "dark" }));
+
+    let run =
+        docker.try_run("run -d --name web --network name=n,driver-opt=speed=9 -p 81:80 sample:1".split(' '));
+    assert_eq!((run.code, run.err.as_str()), (0, ""));
+    let options = &wire.calls("NetworkDriver.CreateEndpoint")[0]["Options"];
+    assert_eq!(
+        json!([options["speed"], options["com.docker.network.portmap"][0]["HostPort"]]),
+        json!(["9", 81])
+    );
+    assert_eq!(address(&bench, "web"), "10.213.0.253");
+    assert!(docker.ok("exec web ip route").contains("default via 10.213.0.254"));
+    let mac = docker.inspect("web")["NetworkSettings"]["Networks"]["n"]["MacAddress"].clone();
+    assert_eq!(docker.ok("exec web cat /sys/class/net/eth0/address"), mac);
+
+    bench.restart();
+    docker.ok("run -d --name late sample:1");
+    docker.ok("network connect --ip 10.213.0.7 n late");
+    assert_eq!(address(&bench, "late"), "10.213.0.7");
+    docker.ok("exec late ping -c1 -W10 web");
+    docker.ok("network disconnect n late");
+    assert_eq!(links(&bench), ["pb", "po"]);
+    docker.ok("rm -f web");
+    docker.ok("network rm n");
+    assert_eq!(links(&bench), [""; 0]);
+    assert_eq!(pool.calls(RELEASE).len(), pool.calls(REQUEST).len());
+    assert_eq!((pool.calls("IpamDriver.ReleasePool").len(), wire.calls("NetworkDriver.Leave").len()), (1, 2));
+}
+
+fn faults_of_the_driver(_: &()) {
+    let bench = Bench::new(&[]).with_image();
+    let (docker, wire) = (bench.docker(), bench.start("network", "wire", &[]));
+    let full = wire.fault("NetworkDriver.CreateNetwork", r#"{"Err":"no more VLANs"}"#);
+    bench.refuses("network create -d wire n", &["plugin wire: NetworkDriver.CreateNetwork: no more VLANs"]);
+    drop(full);
+    docker.ok("network create -d wire n");
+    docker.ok("create --name box --network n sample:1");
+    for (method, fault, why) in [
+        (JOIN, r#"{"Err":"not today"}"#, "not today"),
+        (JOIN, r#"{"InterfaceName":{"SrcName":"nothing"}}"#, "the node has no link nothing"),
+        (
+            "NetworkDriver.CreateEndpoint",
+            r#"{"Interface":{"Address":"9.9.9.9/8"}}"#,
+            "has changed the address",
+        ),
+    ] {
+        let _fault = wire.fault(method, fault);
+        bench.refuses("start box", &["plugin wire", method, why]);
+        assert_eq!(links(&bench), ["pb"]);
+    }
+    let (before, hang) = (wire.calls(JOIN).len(), wire.fault(JOIN, "hang"));
+    let mut cut = docker.spawn("start box");
+    wire.await_calls(JOIN, before + 1);
+    docker.ok("network create other");
+    bench.restart();
+    drop((hang, wait::finish(&mut cut)));
+    wait::until("the endpoint is given back", SOON, || wait::that(links(&bench) == ["pb"], "it is there"));
+    docker.ok("start box");
+}
+
+fn faults_of_addresses(_: &()) {
+    let bench = Bench::new(&[]).with_image();
+    let (docker, pool) = (bench.docker(), bench.start("ipam", "pool", &[]));
+    docker.ok("network create --ipam-driver pool --subnet 10.99.0.0/24 --gateway 10.99.0.1 n");
+    docker.ok("run -d --name first --network n sample:1");
+    assert_eq!(address(&bench, "first"), "10.99.0.254");
+    for (given, why) in
+        [("10.99.0.254/24", "in use already"), ("10.98.0.5/24", "not the address"), ("x", "no address")]
+    {
+        let _fault = pool.fault(REQUEST, &json!({ "Address": given }).to_string());
+        bench.refuses("run --rm --network n sample:1 true", &["plugin pool", why]);
+    }
+    assert_eq!(pool.calls(RELEASE), [json!({ "PoolID": "10.99.0.0/24", "Address": "10.98.0.5" })]);
+    drop(pool);
+    bench.refuses("run --rm --network n sample:1 true", &["plugin pool", "connect to"]);
+    let _pool = bench.start("ipam", "pool", &[]);
+    docker.ok("run -d --name second --network n sample:1");
+    assert_eq!(address(&bench, "second"), "10.99.0.253");
+}

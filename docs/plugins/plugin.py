@@ -1,0 +1,40 @@
+"""What all plug-ins share: JSON over HTTP, on a Unix socket. The examples beside this file import it."""
+
+import contextlib
+import json
+import os
+import signal
+import socketserver
+from http.server import BaseHTTPRequestHandler
+
+
+def serve(socket, kind, calls):
+    """Answers calls for ever. `calls` has a function for each, which gets the request and returns the answer."""
+    calls = {"Plugin.Activate": lambda _: {"Implements": [kind]}, **calls}
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            request = json.loads(self.rfile.read(int(self.headers.get("Content-Length", 0))) or "{}")
+            call = calls.get(self.path[1:])
+            try:
+                status, answer = (200, call(request) or {}) if call else (404, {})
+            except Exception as error:
+                status, answer = 500, {"Err": str(error)}
+            body = json.dumps(answer).encode()
+            self.send_response(status)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+        def log_message(self, *_):
+            pass
+
+    class Server(socketserver.ThreadingUnixStreamServer):
+        daemon_threads, request_queue_size = True, 1024
+
+    # As the first process of a managed plug-in, it would ignore SIGTERM without a handler.
+    signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+    os.makedirs(os.path.dirname(socket), exist_ok=True)
+    with contextlib.suppress(FileNotFoundError):
+        os.unlink(socket)
+    Server(socket, Handler).serve_forever()
