@@ -7,7 +7,7 @@
 
 use crate::build;
 use std::io::{Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
@@ -19,12 +19,22 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Makes cargo start test executables through this program.
 pub fn put_on(command: &mut Command) -> Result<(), String> {
-    // The runner is a copy, because cargo replaces this program's file when it builds the workspace.
-    let own = build::target().join("dist/limited");
-    build::place(Path::new("/proc/self/exe"), &own)?;
-    let runner = format!("{} limited", own.display());
+    let runner = format!("{} limited", runner()?.display());
     command.env("CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER", runner);
     Ok(())
+}
+
+/// The command that starts a test executable through this program.
+pub fn command(executable: &Path) -> Result<Command, String> {
+    let mut command = Command::new(runner()?);
+    command.arg("limited").arg(executable);
+    Ok(command)
+}
+
+/// The runner is a copy, because cargo replaces this program's file when it builds the workspace.
+fn runner() -> Result<PathBuf, String> {
+    let own = build::target().join("dist/limited");
+    build::place(Path::new("/proc/self/exe"), &own).map(|()| own)
 }
 
 /// Runs a test executable, and passes on its output and exit code.

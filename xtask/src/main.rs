@@ -11,6 +11,7 @@ mod packages;
 mod panel;
 mod reproduce;
 mod rules;
+mod test;
 mod vm;
 
 use std::path::{Path, PathBuf};
@@ -55,7 +56,7 @@ fn main() -> ExitCode {
         "build-runtime" => build::static_executables(build::Profile::Release),
         "package" => package::run_all(rest),
         "reproduce" => reproduce::run_all(rest),
-        "test" => test(rest),
+        "test" => test::run_all(rest),
         "demo" => demo(rest),
         "bench" => bench(rest),
         "fuzz" => fuzz::fuzz(rest),
@@ -141,81 +142,6 @@ fn need_root(what: &str) -> Outcome {
     } else {
         Err(format!("{what} needs root: it makes namespaces, mounts and cgroups; run it with sudo -E"))
     }
-}
-
-/// Runs the tests: first those of the crates, which are quick and name the broken part, then those of the
-/// whole system.
-fn test(args: &[String]) -> Outcome {
-    if args.iter().any(|a| a == "--unit") {
-        return run(cargo().args(["test", "--workspace", "--lib", "--bins"]));
-    }
-    need_root("cargo xtask test")?;
-    packages::install(packages::FOR_TESTS)?;
-    let built = build::all(build::Profile::Dev)?;
-    if let Some(at) = args.iter().position(|a| a == "--acceptance") {
-        return acceptance(&built, &args[at + 1..]);
-    }
-    let mut crates = cargo();
-    crates.args(["test", "--workspace", "--exclude", "acceptance", "--no-fail-fast"]);
-    built.export(&mut crates);
-    limit::put_on(&mut crates)?;
-    // With root privileges the crates' tests create namespaces, interfaces and cgroups. More threads would
-    // disturb their timing on two cores.
-    crates.args(["--", "--test-threads", "2"]);
-    let of_crates = run(&mut crates);
-    let of_system = acceptance(&built, &[]);
-    of_crates.and(of_system)
-}
-
-fn acceptance(built: &build::Built, names: &[String]) -> Outcome {
-    let mut names = names.to_vec();
-    let mut command = cargo();
-    command.args(["test", "--workspace", "--no-fail-fast"]).args(suites()?);
-    built.export(&mut command);
-    limit::put_on(&mut command)?;
-    for (flag, variable) in
-        [("--kills", "GANTRY_KILLS"), ("--seed", "GANTRY_SEED"), ("--order", "GANTRY_ORDER")]
-    {
-        if let Some(at) = names.iter().position(|name| name == flag) {
-            let given: Vec<String> = names.drain(at..names.len().min(at + 2)).collect();
-            command.env(variable, given.get(1).ok_or(format!("{flag} needs a value"))?);
-        }
-    }
-    // This needs a second full build, so it is done only if the suite is named explicitly.
-    if names.iter().any(|name| name == "upgrade") {
-        command.env("GANTRY_BEFORE", before::gantry()?);
-    }
-    if std::env::var_os("GANTRY_DEB").is_none() {
-        package::make(built, build::Profile::Dev)?;
-    }
-    let names = names.as_slice();
-    command.arg("--").args(names);
-    run(&mut command).and(conformance_of_others(built, names))
-}
-
-/// Returns `--test NAME` for each directory of acceptance/tests. `--package acceptance` would be shorter. But
-/// with fewer packages selected, external crates have fewer features, so all of them would be compiled again.
-fn suites() -> Result<Vec<String>, String> {
-    let folder = root().join("acceptance/tests");
-    let entries = std::fs::read_dir(&folder).map_err(|e| format!("list {}: {e}", folder.display()))?;
-    let mut names: Vec<String> = entries.flatten().filter_map(|e| e.file_name().into_string().ok()).collect();
-    names.sort();
-    Ok(names.into_iter().flat_map(|name| ["--test".to_owned(), name]).collect())
-}
-
-/// Runs the conformance suite with other runtimes too. This shows that it tests the specification and not
-/// Gantry's behaviour.
-fn conformance_of_others(built: &build::Built, names: &[String]) -> Outcome {
-    let mut outcome = Ok(());
-    for runtime in ["/usr/sbin/runc", "/usr/bin/crun"] {
-        let mut command = cargo();
-        command.args(["test", "--workspace", "--test", "oci"]);
-        built.export(&mut command);
-        limit::put_on(&mut command)?;
-        command.env("OCI_RUNTIME", runtime).arg("--").args(names);
-        outcome = outcome.and(run(&mut command));
-    }
-    outcome
 }
 
 fn demo(args: &[String]) -> Outcome {

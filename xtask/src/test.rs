@@ -1,0 +1,149 @@
+//! `cargo xtask test`: the suites of the whole system, then the tests of the crates.
+//!
+//! The suites mostly wait, for elections, grace periods and clocks. So the tests of the crates are compiled meanwhile, with the
+//! time that the suites leave.
+
+use crate::build::{self, Built};
+use crate::{Outcome, before, cargo, limit, need_root, package, packages, printed, root, run};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+const OF_CRATES: [&str; 4] = ["test", "--workspace", "--exclude", "acceptance"];
+/// The conformance suite also runs with these. That shows that it tests the specification and not Gantry's behaviour.
+const OTHER_RUNTIMES: [&str; 2] = ["/usr/sbin/runc", "/usr/bin/crun"];
+
+/// Runs the tests that the arguments choose.
+pub fn run_all(args: &[String]) -> Outcome {
+    if args.iter().any(|a| a == "--unit") {
+        return run(cargo().args(["test", "--workspace", "--lib", "--bins"]));
+    }
+    need_root("cargo xtask test")?;
+    let mut steps = Steps::default();
+    let (built, suites) = steps.timed("compiling", || {
+        packages::install(packages::FOR_TESTS)?;
+        let built = build::all(build::Profile::Dev)?;
+        if std::env::var_os("GANTRY_DEB").is_none() {
+            package::make(&built, build::Profile::Dev)?;
+        }
+        compile_suites().map(|suites| (built, suites))
+    })?;
+    if let Some(at) = args.iter().position(|a| a == "--acceptance") {
+        return acceptance(&built, &suites, &args[at + 1..], &mut steps).and_then(|()| steps.outcome());
+    }
+    // Its errors are printed when it is repeated below.
+    let compiling = when_idle(cargo().args(OF_CRATES).arg("--no-run")).stderr(Stdio::null()).spawn();
+    let of_system = acceptance(&built, &suites, &[], &mut steps);
+    steps.timed("compiling the crates' tests", || drop(compiling.and_then(|mut child| child.wait())));
+    let mut crates = cargo();
+    built.export(crates.args(OF_CRATES).arg("--no-fail-fast"));
+    limit::put_on(&mut crates)?;
+    // With root privileges the crates' tests create namespaces, interfaces and cgroups. More threads would disturb their timing on
+    // two cores.
+    steps.run("the crates' tests", crates.args(["--", "--test-threads", "2"]));
+    steps.print_times();
+    of_system.and(steps.outcome())
+}
+
+/// The same command, for processors that nothing else wants (sched(7), `SCHED_IDLE`).
+fn when_idle(command: &Command) -> Command {
+    let mut idle = Command::new("chrt");
+    idle.args(["--idle", "0"]).arg(command.get_program()).args(command.get_args()).current_dir(root());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => idle.env(name, value),
+            None => idle.env_remove(name),
+        };
+    }
+    idle
+}
+
+/// The executable of each directory of acceptance/tests. `--package acceptance` would be shorter. But with fewer packages
+/// selected, external crates have fewer features, so all of them would be compiled again.
+fn compile_suites() -> Result<BTreeMap<String, PathBuf>, String> {
+    let folder = root().join("acceptance/tests");
+    let entries = std::fs::read_dir(&folder).map_err(|e| format!("list {}: {e}", folder.display()))?;
+    let names: Vec<String> = entries.flatten().filter_map(|e| e.file_name().into_string().ok()).collect();
+    let mut command = cargo();
+    command.args(["test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]);
+    command.args(names.iter().flat_map(|name| ["--test", name])).stderr(Stdio::inherit());
+    let messages = printed(&mut command)?;
+    let suite = |line: &str| {
+        let message: serde_json::Value = serde_json::from_str(line).ok()?;
+        let is_suite = PathBuf::from(message["target"]["src_path"].as_str()?).starts_with(&folder);
+        let (name, executable) = (message["target"]["name"].as_str()?, message["executable"].as_str()?);
+        is_suite.then(|| (name.to_owned(), executable.into()))
+    };
+    let suites: BTreeMap<String, PathBuf> = messages.lines().filter_map(suite).collect();
+    match names.iter().find(|name| !suites.contains_key(*name)) {
+        Some(name) => Err(format!("cargo has built no executable for the suite {name}")),
+        None => Ok(suites),
+    }
+}
+
+fn acceptance(
+    built: &Built,
+    suites: &BTreeMap<String, PathBuf>,
+    args: &[String],
+    steps: &mut Steps,
+) -> Outcome {
+    let (mut names, mut variables) = (args.to_vec(), Vec::new());
+    for (flag, variable) in
+        [("--kills", "GANTRY_KILLS"), ("--seed", "GANTRY_SEED"), ("--order", "GANTRY_ORDER")]
+    {
+        if let Some(at) = names.iter().position(|name| name == flag) {
+            let given: Vec<String> = names.drain(at..names.len().min(at + 2)).collect();
+            variables.push((variable, given.get(1).ok_or(format!("{flag} needs a value"))?.into()));
+        }
+    }
+    // This needs a second full build, so it is done only if the suite is named explicitly.
+    if names.iter().any(|name| name == "upgrade") {
+        variables.push(("GANTRY_BEFORE", before::gantry()?));
+    }
+    for (name, executable) in suites {
+        let others = OTHER_RUNTIMES.into_iter().filter(|_| name == "oci").map(Some);
+        for runtime in [None].into_iter().chain(others) {
+            let mut command = limit::command(executable)?;
+            built.export(command.current_dir(root().join("acceptance")).args(&names));
+            command.envs(variables.iter().cloned()).envs(runtime.map(|path| ("OCI_RUNTIME", path)));
+            steps.run(format!("{name} {}", runtime.unwrap_or_default()).trim_end(), &mut command);
+        }
+    }
+    Ok(())
+}
+
+/// What was done, how long each step took, and which ones failed.
+#[derive(Default)]
+struct Steps {
+    times: Vec<(String, Duration)>,
+    failed: Vec<String>,
+}
+
+impl Steps {
+    fn timed<T>(&mut self, name: &str, work: impl FnOnce() -> T) -> T {
+        let (began, result) = (Instant::now(), work());
+        self.times.push((name.to_owned(), began.elapsed()));
+        result
+    }
+
+    /// A failure does not keep later steps from running.
+    fn run(&mut self, name: &str, command: &mut Command) {
+        match self.timed(name, || command.status()) {
+            Ok(status) if status.success() => {}
+            Ok(_) => self.failed.push(name.to_owned()),
+            Err(error) => self.failed.push(format!("{name} ({error})")),
+        }
+    }
+
+    fn print_times(&self) {
+        let total = ("all".to_owned(), self.times.iter().map(|(_, time)| time).sum());
+        for (name, time) in self.times.iter().chain([&total]) {
+            eprintln!("{:>6} s  {name}", time.as_secs());
+        }
+    }
+
+    fn outcome(&self) -> Outcome {
+        if self.failed.is_empty() { Ok(()) } else { Err(format!("tests failed: {}", self.failed.join(", "))) }
+    }
+}
