@@ -27,7 +27,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-builder", &["model", "dockerfile", "linux", "images", "engine"]),
     ("gantry-registry", &["model", "images"]),
     ("gantry-cluster", &["model", "planner"]),
-    ("gantry-migration", &["model", "api", "linux", "images", "network", "engine", "planner", "cluster"]),
+    (
+        "gantry-migration",
+        &["model", "api", "linux", "images", "network", "engine", "planner", "cluster", "compose"],
+    ),
     (
         "gantry-daemon",
         &[
@@ -44,6 +47,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "cluster",
             "builder",
             "dockerfile",
+            "compose",
             "buildkit",
             "panel",
             "migration",

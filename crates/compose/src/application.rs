@@ -34,6 +34,8 @@ pub const LABEL_PROJECT: &str = "com.docker.compose.project";
 pub const LABEL_HASH: &str = "com.docker.compose.config-hash";
 /// The label with a service's key in its file.
 pub const LABEL_SERVICE: &str = "com.docker.compose.service";
+/// The label that says what a service waits for, as docker compose writes it: `db:service_healthy:false,…`.
+pub const LABEL_NEEDS: &str = "com.docker.compose.depends_on";
 
 /// The objects of a cluster that make an application.
 #[derive(Debug, Clone, Default, PartialEq)]

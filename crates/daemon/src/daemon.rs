@@ -13,6 +13,7 @@ use crate::routes::Locks;
 use crate::settings::Settings;
 use futures_util::{StreamExt, stream};
 use gantry_cluster::Cluster;
+use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE};
 use gantry_engine::stats::Stats;
 use gantry_engine::{ContainerView, Engine};
 use gantry_images::Store;
@@ -32,12 +33,12 @@ const AT_ONCE: usize = 8;
 /// Labels that tell to what a container belongs, with their names in figures (cAdvisor's) and in logs (OpenTelemetry's).
 pub const KEPT_LABELS: [(&str, &str, &str); 3] = [
     (
-        "com.docker.compose.project",
+        LABEL_PROJECT,
         "container_label_com_docker_compose_project",
         "container.label.com.docker.compose.project",
     ),
     (
-        "com.docker.compose.service",
+        LABEL_SERVICE,
         "container_label_com_docker_compose_service",
         "container.label.com.docker.compose.service",
     ),

@@ -10,6 +10,7 @@ mod file;
 mod machine;
 
 use crate::daemon::Daemon;
+use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE};
 use gantry_engine::ContainerView;
 use gantry_engine::stats::Stats;
 use jiff::Timestamp;
@@ -34,7 +35,7 @@ const SHARE: u32 = 50;
 const NAME: usize = 256;
 /// Labels with the service of a container, by its id or by its application and name.
 const SERVICE: &str = "com.docker.swarm.service.id";
-const COMPOSE: [&str; 2] = ["com.docker.compose.project", "com.docker.compose.service"];
+const COMPOSE: [&str; 2] = [LABEL_PROJECT, LABEL_SERVICE];
 
 /// The figures of a moment: processor in percent of one, memory in bytes, received, sent, read and written bytes in a
 /// second, processes.

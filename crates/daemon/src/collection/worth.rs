@@ -6,6 +6,7 @@
 use super::plan::Worth;
 use crate::executor::LABEL_TASK_ID;
 use crate::settings::{Also, Collection as Settings};
+use gantry_compose::application::LABEL_PROJECT;
 use gantry_engine::{ContainerView, Contents, VolumeStock};
 use gantry_images::eviction::StockedImage;
 use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, RestartPolicy, Spec};
@@ -20,7 +21,7 @@ const KEEP: &str = "gantry.keep";
 const OWNERS: [(&str, &str); 3] = [
     (LABEL_TASK_ID, "it belongs to a service"),
     (crate::executor::LABEL_FUNCTION_HOST, "it belongs to a service"),
-    ("com.docker.compose.project", "it belongs to a Compose project"),
+    (LABEL_PROJECT, "it belongs to a Compose project"),
 ];
 
 /// The first reason that holds; otherwise this worth.

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use gantry_cluster::executor::TaskContext;
+use gantry_compose::application::LABEL_HASH;
 use gantry_engine::CreateRequest;
 use gantry_model::container::{
     ContainerMount, Dns, HostAddress, HostPort, InvalidHostAddress, Log, MountSource, NetworkMode, Port,
@@ -248,7 +249,7 @@ fn system_labels(context: &TaskContext) -> BTreeMap<String, String> {
     // file in another folder would replace all containers.
     let compose = task.service_labels.iter().filter(|(key, _)| key.starts_with(LABELS_COMPOSE));
     labels.extend(compose.map(|(key, value)| (key.clone(), value.clone())));
-    if labels.contains_key("com.docker.compose.config-hash") {
+    if labels.contains_key(LABEL_HASH) {
         labels.insert("com.docker.compose.container-number".to_owned(), task.slot.max(1).to_string());
     }
     labels

@@ -9,6 +9,7 @@ use crate::daemon::Daemon;
 use crate::http::{Hijack, Reply, websocket};
 use axum::extract::State;
 use futures_util::stream;
+use gantry_compose::application::{LABEL_PROJECT, LABEL_STACK};
 use gantry_model::job;
 use gantry_model::node::Node;
 use gantry_model::service::{Service, ServiceMode};
@@ -28,7 +29,7 @@ const PACE: Duration = Duration::from_millis(250);
 /// An unchanged picture is sent again after so many looks, so that both sides notice a dead connection.
 const SILENCE: u32 = 40;
 /// Labels of services by which they belong to an application.
-const APPLICATION: [&str; 2] = ["com.docker.compose.project", "com.docker.stack.namespace"];
+const APPLICATION: [&str; 2] = [LABEL_PROJECT, LABEL_STACK];
 
 /// Answers the handshake, and tells until the browser or the session is gone.
 pub async fn live(

@@ -8,13 +8,9 @@ use crate::http::error::chain;
 use crate::lock::DataLock;
 use crate::settings::Settings;
 use futures_util::future::join_all;
+use gantry_compose::application::{LABEL_NEEDS, LABEL_PROJECT, LABEL_SERVICE};
 use gantry_engine::{ContainerView, Engine, EngineConfig};
 use gantry_model::container::{ContainerStatus, NetworkMode};
-
-const PROJECT: &str = "com.docker.compose.project";
-const SERVICE: &str = "com.docker.compose.service";
-/// Its value is `db:service_healthy:false,cache:service_started:false`.
-const DEPENDS_ON: &str = "com.docker.compose.depends_on";
 
 /// Stops the containers, and takes their networks out of the kernel.
 pub fn run(settings: Settings) -> Result<(), StartError> {
@@ -56,11 +52,11 @@ async fn stop_all(engine: &Engine) -> usize {
 /// Whether one container needs another: by Compose's `depends_on`, by a link, or because it uses its network.
 fn needs(one: &ContainerView, other: &ContainerView) -> bool {
     let (own, others) = (&one.spec.program.labels, &other.spec.program.labels);
-    let is_service = |need: &str| need.split(':').next() == others.get(SERVICE).map(String::as_str);
+    let is_service = |need: &str| need.split(':').next() == others.get(LABEL_SERVICE).map(String::as_str);
     let is_other = |name: &str| name.trim_start_matches('/') == other.name || name == other.id.as_str();
-    own.get(DEPENDS_ON)
-        .is_some_and(|all| own.get(PROJECT) == others.get(PROJECT) && all.split(',').any(is_service))
-        || one.spec.links.iter().any(|link| is_other(&link.container))
+    own.get(LABEL_NEEDS).is_some_and(|all| {
+        own.get(LABEL_PROJECT) == others.get(LABEL_PROJECT) && all.split(',').any(is_service)
+    }) || one.spec.links.iter().any(|link| is_other(&link.container))
         || matches!(&one.spec.network, NetworkMode::Container(name) if is_other(name))
 }
 

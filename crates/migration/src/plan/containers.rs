@@ -4,6 +4,7 @@ use super::Planner;
 use crate::docker::Container;
 use gantry_api::config::{self, EndpointSettings};
 use gantry_api::migration::{Item, Kind};
+use gantry_compose::application::{LABEL_NEEDS, LABEL_PROJECT, LABEL_SERVICE};
 use gantry_engine::{Containers, ImportRequest, StateView};
 use gantry_model::container::{ContainerStatus, IpcMode, Log, NetworkMode, PidMode, ReadOnlyDepth, Spec};
 use gantry_model::digest::ImageId;
@@ -14,10 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-const PROJECT: &str = "com.docker.compose.project";
-const SERVICE: &str = "com.docker.compose.service";
-/// `SERVICE:CONDITION:RESTART`, separated by commas.
-const DEPENDS_ON: &str = "com.docker.compose.depends_on";
 /// docker compose makes a container anew if this is not the id of its image.
 const IMAGE: &str = "com.docker.compose.image";
 
@@ -319,7 +316,7 @@ fn action(container: &Container, moved: &Move) -> String {
         _ => "stays stopped",
     };
     container
-        .label(PROJECT)
+        .label(LABEL_PROJECT)
         .map_or_else(|| action.to_owned(), |project| format!("{action} (Compose project {project})"))
 }
 
@@ -384,13 +381,13 @@ fn dependencies<'c>(
     container: &'c Container,
     all: &'c [Container],
 ) -> impl Iterator<Item = (&'c Container, bool)> {
-    container.label(DEPENDS_ON).unwrap_or_default().split(',').flat_map(move |entry| {
+    container.label(LABEL_NEEDS).unwrap_or_default().split(',').flat_map(move |entry| {
         let mut parts = entry.split(':');
         let (service, must_be_healthy) = (parts.next(), parts.next() == Some("service_healthy"));
         let is_it = move |other: &&Container| {
             other.is_up()
-                && other.label(PROJECT) == container.label(PROJECT)
-                && other.label(SERVICE) == service
+                && other.label(LABEL_PROJECT) == container.label(LABEL_PROJECT)
+                && other.label(LABEL_SERVICE) == service
         };
         all.iter().filter(is_it).map(move |other| (other, must_be_healthy))
     })

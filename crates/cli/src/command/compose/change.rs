@@ -1,6 +1,6 @@
 //! A change of a service: whether the files want another one than there is, and the request that makes it.
 
-use super::deployment::{LABEL_NEEDS, needs_text};
+use super::deployment::needs_text;
 use super::grace;
 use crate::client::{Call, Query, segment};
 use crate::command::service::update;
@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::At;
 use gantry_compose::Project;
-use gantry_compose::application::LABEL_HASH;
+use gantry_compose::application::{LABEL_HASH, LABEL_NEEDS};
 use gantry_model::digest::Digest;
 use gantry_model::service::{ContainerSpec, ServiceSpec};
 use serde::Serialize;

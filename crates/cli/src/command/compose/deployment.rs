@@ -2,12 +2,10 @@
 
 use super::seen::Seen;
 use gantry_compose::Service;
+use gantry_compose::application::LABEL_NEEDS;
 use gantry_compose::model::{Condition, Dependency, Need};
 use gantry_model::service::ServiceSpec;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The label that says what a service waits for, as docker compose writes it: `db:service_healthy:false,…`.
-pub const LABEL_NEEDS: &str = "com.docker.compose.depends_on";
 
 /// The text of that label.
 pub fn needs_text(service: &Service) -> String {

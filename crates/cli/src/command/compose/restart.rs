@@ -1,6 +1,6 @@
 //! `gantry compose restart`: replaces the containers of services, one after the other, as an update does.
 
-use super::deployment::{LABEL_NEEDS, restarts_with};
+use super::deployment::restarts_with;
 use super::stop::Which;
 use super::{Files, grace, project, up};
 use crate::client::Query;
@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::json::At;
 use clap::Args;
+use gantry_compose::application::LABEL_NEEDS;
 use serde_json::Value;
 use std::collections::BTreeSet;
 

@@ -4,18 +4,16 @@
 use crate::daemon::Daemon;
 use gantry_api::config::PortBinding;
 use gantry_api::container::{ContainerInspect, ContainerSummary, Port};
+use gantry_compose::application::LABEL_PROJECT;
 use gantry_engine::ContainerView;
 use gantry_model::container::ContainerStatus;
 use gantry_model::overlay::IngressPort;
 use std::net::IpAddr;
 
-/// Only containers of applications have this label.
-const LABEL_APPLICATION: &str = "com.docker.compose.project";
-
 /// The ports that lead to a container.
 fn ports(daemon: &Daemon, container: &ContainerView) -> Vec<IngressPort> {
     let runs = container.state.status == ContainerStatus::Running;
-    if !runs || !container.spec.program.labels.contains_key(LABEL_APPLICATION) {
+    if !runs || !container.spec.program.labels.contains_key(LABEL_PROJECT) {
         return Vec::new();
     }
     let endpoints = container.network.networks.values().filter_map(|membership| membership.endpoint.as_ref());
