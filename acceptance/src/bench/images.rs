@@ -71,6 +71,11 @@ fn expect_of(command: &mut Command) -> Result<(), String> {
 
 /// An image made of this machine's libraries and programs, which compress as well as those of real images.
 pub(super) fn large() -> Result<Vec<u8>, String> {
+    of_this_machine(FILES)
+}
+
+/// An archive of this machine's files, until it has 200 MB or so many of them.
+pub(super) fn of_this_machine(files: usize) -> Result<Vec<u8>, String> {
     let mut archive = tar::Builder::new(Vec::new());
     let (mut size, mut count) = (0u64, 0);
     let mut folders =
@@ -81,7 +86,7 @@ pub(super) fn large() -> Result<Vec<u8>, String> {
             let Ok(kind) = entry.file_type() else { continue };
             if kind.is_dir() {
                 folders.push(path);
-            } else if kind.is_file() && size < 200_000_000 && count < FILES {
+            } else if kind.is_file() && size < 200_000_000 && count < files {
                 let name = path.strip_prefix("/").unwrap_or(&path).to_owned();
                 archive
                     .append_path_with_name(&path, name)
