@@ -319,18 +319,23 @@ fn networks(project: &Project, notes: &mut Notes) -> Vec<NetworkSpec> {
 }
 
 fn made(project: &Project, key: &str, network: &Network, notes: &mut Notes) -> NetworkSpec {
-    // A bridge of one host is what an overlay network is on one host, and containers of other hosts join it, too.
+    let has_own_ipam = !matches!(network.ipam.driver.as_str(), "" | "default");
     let driver = match network.driver.as_str() {
-        "" | "bridge" | "overlay" => "overlay",
-        // Each node makes this one for its containers.
-        "macvlan" => "macvlan",
-        other => {
-            let why = format!(
-                "driver {other:?} is not for networks of a cluster: make the network yourself, and name it here with external: true"
-            );
+        "" | "overlay" if has_own_ipam => {
+            let why = "the managers hand out the addresses of a network that spans nodes: set the network's driver to bridge, and each node makes its own";
+            notes.refuse(format!("networks.{key}.ipam.driver"), why.to_owned());
+            "overlay"
+        }
+        // A bridge of one host is what an overlay network is on one host, and containers of other hosts join it, too.
+        "" | "bridge" | "overlay" if !has_own_ipam => "overlay",
+        other @ ("host" | "none" | "null") => {
+            let why =
+                format!("driver {other:?} is not for networks of a cluster: use the service's network_mode");
             notes.refuse(format!("networks.{key}.driver"), why);
             other
         }
+        // Each node makes such a network for its containers: macvlan, or that of a plug-in.
+        other => other,
     };
     let (kept, without): (Vec<_>, Vec<_>) =
         network.driver_opts.iter().partition(|(name, _)| !name.starts_with("com.docker.network.bridge."));
@@ -360,7 +365,7 @@ fn made(project: &Project, key: &str, network: &Network, notes: &mut Notes) -> N
         ipam: Ipam {
             driver: network.ipam.driver.clone(),
             config: network.ipam.config.iter().map(config).collect(),
-            ..Ipam::default()
+            options: network.ipam.options.0.clone(),
         },
         options: kept.into_iter().map(|(name, value)| (name.clone(), value.clone())).collect(),
         labels,

@@ -47,7 +47,9 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
             return Ok(wanted);
         }
         other => {
-            return spec(format!("network driver {other:?} is not supported in a cluster"));
+            return spec(format!(
+                "network driver {other:?} is not supported in a cluster, and no node has such a plugin"
+            ));
         }
     }
     if wanted.config_from.as_ref().is_some_and(|from| !from.network.is_empty()) {

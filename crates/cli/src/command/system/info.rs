@@ -70,8 +70,10 @@ fn text(info: &Value) -> String {
     line("Cgroup Version", info.text("CgroupVersion").to_owned());
     let plugins = info.at("Plugins");
     out.push_str(" Plugins:\n");
-    for (label, key) in [("Volume", "Volume"), ("Network", "Network"), ("Log", "Log")] {
-        out.push_str(&format!("  {label}: {}\n", names(plugins.at(key))));
+    for kind in
+        ["Volume", "Network", "Authorization", "Log"].into_iter().filter(|kind| !plugins.at(kind).is_null())
+    {
+        out.push_str(&format!("  {kind}: {}\n", names(plugins.at(kind))));
     }
     out.push_str(&swarm(info.at("Swarm")));
     let mut line = |label: &str, value: String| {
