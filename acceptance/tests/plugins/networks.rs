@@ -14,15 +14,25 @@ pub const CASES: &[Case<()>] = &[
     ("containers find each other in a network of two plug-ins, which get everything back", whole_life),
     ("a network plug-in that refuses, lies or hangs leaves nothing behind", faults_of_the_driver),
     ("an IPAM plug-in that lies is refused, and one that forgets is told again", faults_of_addresses),
+    ("a network plug-in gives addresses, names and routes, and gets its link back", all_of_its_own),
+    ("an application runs in a network of plug-ins", of_a_service),
 ];
 
-/// The links of the example on the node.
-fn links(bench: &Bench) -> Vec<String> {
+fn ip(bench: &Bench, line: &str) -> String {
     let mut command = Command::new("ip");
-    command.args(["-brief", "link"]).stdout(Stdio::piped());
-    let text =
-        String::from_utf8(bench.nodes.spawn_on(1, command).wait_with_output().unwrap().stdout).unwrap();
-    text.lines().filter(|line| line.starts_with('p')).map(|line| line[..2].to_owned()).collect()
+    command.args(line.split(' ')).stdout(Stdio::piped());
+    let output = bench.nodes.spawn_on(1, command).wait_with_output().unwrap();
+    assert!(output.status.success(), "ip {line}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// How the links of the example on the node begin.
+fn links(bench: &Bench) -> Vec<String> {
+    ip(bench, "-brief link")
+        .lines()
+        .filter(|line| line.starts_with('p'))
+        .map(|line| line[..2].to_owned())
+        .collect()
 }
 
 fn address(bench: &Bench, container: &str) -> String {
@@ -81,6 +91,7 @@ fn faults_of_the_driver(_: &()) {
     for (method, fault, why) in [
         (JOIN, r#"{"Err":"not today"}"#, "not today"),
         (JOIN, r#"{"InterfaceName":{"SrcName":"nothing"}}"#, "the node has no link nothing"),
+        (JOIN, r#"{"InterfaceName":{"SrcName":"eth0"}}"#, "uses the link eth0 itself"),
         (
             "NetworkDriver.CreateEndpoint",
             r#"{"Interface":{"Address":"9.9.9.9/8"}}"#,
@@ -116,7 +127,60 @@ fn faults_of_addresses(_: &()) {
     assert_eq!(pool.calls(RELEASE), [json!({ "PoolID": "10.99.0.0/24", "Address": "10.98.0.5" })]);
     drop(pool);
     bench.refuses("run --rm --network n sample:1 true", &["plugin pool", "connect to"]);
-    let _pool = bench.start("ipam", "pool", &[]);
+    let pool = bench.start("ipam", "pool", &[]);
     docker.ok("run -d --name second --network n sample:1");
     assert_eq!(address(&bench, "second"), "10.99.0.253");
+    drop(pool);
+    docker.ok("rm -f second");
+    let pool = bench.start("ipam", "pool", &[]);
+    for name in ["third", "fourth"] {
+        docker.ok(&format!("run -d --name {name} --network n sample:1"));
+        assert_eq!(pool.calls(RELEASE).len(), 2, "the late release comes before the next request");
+    }
+}
+
+fn all_of_its_own(_: &()) {
+    let bench = Bench::new(&[]).with_image();
+    let (docker, wire) = (bench.docker(), bench.start("network", "wire", &[]));
+    ip(&bench, "link add card0 type veth peer name cable0");
+    let created = json!({ "Interface": { "Address": "10.77.0.5/32", "MacAddress": "02:00:00:00:77:05" } });
+    let routes = json!([
+        { "Destination": "10.78.0.0/16", "RouteType": 0, "NextHop": "169.254.1.1" },
+        { "Destination": "169.254.1.1/32", "RouteType": 1 },
+    ]);
+    let name = json!({ "SrcName": "card0", "DstPrefix": "lan" });
+    let joined = json!({ "InterfaceName": name, "Gateway": "169.254.1.1", "StaticRoutes": routes });
+    let _answers = [("CreateNetwork", json!({})), ("CreateEndpoint", created), ("Join", joined)]
+        .map(|(method, answer)| wire.fault(&format!("NetworkDriver.{method}"), &answer.to_string()));
+    bench.refuses("network create --ipam-driver null n", &["needs addresses"]);
+    docker.ok("network create -d wire --ipam-driver null n");
+    docker.ok("run -d --name box --network n sample:1");
+    assert_eq!(address(&bench, "box"), "10.77.0.5");
+    assert_eq!(docker.ok("exec box cat /sys/class/net/lan0/address"), "02:00:00:00:77:05");
+    let table = docker.ok("exec box ip route");
+    assert!(
+        ["default", "10.78.0.0/16"].iter().all(|to| table.contains(&format!("{to} via 169.254.1.1"))),
+        "{table}"
+    );
+    docker.ok("rm -f box");
+    ip(&bench, "link show card0");
+}
+
+fn of_a_service(_: &()) {
+    let bench = Bench::new(&[]).with_image();
+    let (docker, wire) = (bench.docker(), bench.start("network", "wire", &[]));
+    docker.ok(&format!("swarm init --advertise-addr {}", bench.nodes.address(1)));
+    bench.refuses("network create --scope swarm -d absent n", &["absent"]);
+    wait::until("the managers know the plug-in", SOON, || {
+        let made = docker.try_run("network create --scope swarm -d wire n".split(' '));
+        wait::that(made.code == 0, made.err)
+    });
+    let (pool, file) = (bench.start("ipam", "pool", &[]), bench.nodes.path("compose.yaml"));
+    let text = "{services: {web: {image: sample:1, networks: [own]}}, networks: {own: {driver: wire, ipam: {driver: pool}}}}";
+    std::fs::write(&file, text).unwrap();
+    bench.nodes.cli(1).ok(&format!("up -d -p shop -f {}", file.display()));
+    assert_eq!((wire.calls(JOIN).len(), pool.calls(REQUEST).len()), (1, 2));
+    bench.nodes.cli(1).ok(&format!("down -p shop -f {}", file.display()));
+    pool.await_calls("IpamDriver.ReleasePool", 1);
+    wire.await_calls("NetworkDriver.DeleteEndpoint", 1);
 }

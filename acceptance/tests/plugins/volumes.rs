@@ -1,6 +1,7 @@
 //! Volume plug-ins that somebody else runs.
 
 use crate::{Bench, Running, SOON};
+use acceptance::programs::Programs;
 use acceptance::suite::Case;
 use acceptance::{cluster, wait};
 use serde_json::{Value, json};
@@ -15,6 +16,7 @@ pub const CASES: &[Case<()>] = &[
     ("volumes that were made or removed elsewhere are seen, and never pruned", made_elsewhere),
     ("a plug-in that hangs, lies, dies or floods holds up only its own volumes", faults),
     ("each mount is undone, whether the daemon or the plug-in was away", undone),
+    ("a removal that hangs or fails loses no volume, and does not hold up the daemon", removals),
     ("sockets and files of other users are refused", owners),
     ("a service finds its global volume on whichever node it runs", in_a_cluster),
 ];
@@ -49,6 +51,7 @@ fn whole_life(_: &()) {
     std::fs::create_dir(store.join("data/part")).unwrap();
     docker.ok("run --name box --mount src=data,dst=/d,volume-subpath=part sample:1 touch /d/made");
     docker.ok(&format!("cp box:/d/made {}", bench.nodes.path("copied").display()));
+    assert_eq!(docker.inspect("box")["Mounts"][0]["Driver"], "shelf");
     bench.refuses("volume rm data", &["in use"]);
     docker.ok("rm box");
     docker.ok("run --rm --volume-driver shelf -v /anonymous sample:1 true");
@@ -61,10 +64,13 @@ fn whole_life(_: &()) {
 
 fn made_elsewhere(_: &()) {
     let bench = Bench::new(&[]).with_image();
-    let (docker, (_plugin, store)) = (bench.docker(), start(&bench, "global"));
+    let (docker, (plugin, store)) = (bench.docker(), start(&bench, "global"));
     std::fs::create_dir(store.join("theirs")).unwrap();
     std::fs::write(store.join("theirs/note"), "from afar").unwrap();
     assert_eq!(docker.ok("volume ls --format {{.Name}},{{.Driver}},{{.Scope}}"), "theirs,shelf,global");
+    drop(plugin);
+    bench.refuses("run --rm -v theirs:/d sample:1 true", &["plugin shelf", "connect to"]);
+    let _plugin = start(&bench, "global");
     assert_eq!(docker.ok("run --rm -v theirs:/d sample:1 cat /d/note"), "from afar");
     docker.ok("volume prune -af");
     assert_eq!(docker.ok("volume ls -q"), "theirs");
@@ -81,7 +87,7 @@ fn faults(_: &()) {
     docker.ok("create --name box -v data:/d sample:1 true");
     for (fault, why) in [
         ("huge", "more than 8 MiB"),
-        (r#"{"Mountpoint":"/"}"#, "no mount point"),
+        (r#"{"Mountpoint":"/tmp/.."}"#, "the host's root"),
         (r#"{"Mountpoint":"relative"}"#, "no mount point"),
         (r#"{"Mountpoint":"/no/such/place"}"#, "No such file"),
         (r#"{"Mountpoint":7}"#, "invalid answer"),
@@ -132,12 +138,43 @@ fn undone(_: &()) {
     assert_eq!(ids(plugin.await_calls(UNMOUNT, 2)), ids(plugin.calls(MOUNT)));
 }
 
+fn removals(_: &()) {
+    const REMOVE: &str = "VolumeDriver.Remove";
+    let bench = Bench::new(&["--plugin-timeout=100"]).with_image();
+    let (docker, (plugin, store)) = (bench.docker(), start(&bench, "local"));
+    docker.ok("volume create -d shelf data");
+    let away = [REMOVE, "VolumeDriver.Get"].map(|method| plugin.fault(method, r#"{"Err":"no storage"}"#));
+    bench.refuses("volume rm data", &["no storage"]);
+    drop(away);
+
+    let hang = plugin.fault(REMOVE, "hang");
+    let given_up = Programs(vec![docker.spawn("volume rm data")]);
+    plugin.await_calls(REMOVE, 2);
+    drop(given_up);
+    let mut user = docker.spawn("run --volume-driver shelf -v data:/d sample:1 touch /d/new");
+    docker.ok("run --rm sample:1 true");
+    drop(hang);
+    assert!(wait::finish(&mut user).unwrap().status.success() && store.join("data/new").exists());
+
+    docker.ok("run -d --rm --name box --volume-driver shelf -v /anonymous sample:1");
+    let pid = docker.inspect("box")["State"]["Pid"].to_string();
+    bench.nodes.kill_daemon(1);
+    let hang = plugin.fault(REMOVE, "hang");
+    assert!(std::process::Command::new("kill").args(["-KILL", &pid]).status().unwrap().success());
+    bench.nodes.start_daemon(1);
+    plugin.await_calls(REMOVE, 3);
+    drop(hang);
+    wait::until("it is removed", SOON, || wait::that(docker.ok("volume ls -q") == "data", "it is listed"));
+}
+
 fn owners(_: &()) {
     let bench = Bench::new(&[]);
     let (plugin, _) = start(&bench, "local");
     let specification = bench.folder.path().join("named.spec");
     std::fs::write(&specification, format!("unix://{}\n", plugin.socket.display())).unwrap();
     bench.docker().ok("volume create -d named one");
+    let folder = acceptance::plugin::write(&bench.nodes.path("other"), &acceptance::plugin::volumes());
+    bench.refuses(&format!("plugin create shelf {folder}"), &["plugin shelf already exists"]);
     std::os::unix::fs::chown(&plugin.socket, Some(1234), None).unwrap();
     for driver in ["shelf", "named"] {
         bench.refuses(&format!("volume create -d {driver} two"), &[driver, "belongs to user 1234"]);

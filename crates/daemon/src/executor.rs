@@ -169,7 +169,8 @@ impl Executor for NodeExecutor {
         let (networks, wanted) = (Arc::clone(&self.networks), wanted.to_vec());
         let made = tokio::task::spawn_blocking(move || {
             networks.retain_adopted(&wanted);
-            for network in &wanted {
+            // A plug-in that hangs must not hold up the agent, so its network is made for its first task.
+            for network in wanted.iter().filter(|network| !gantry_network::needs_plugin(&network.spec)) {
                 // A task that needs this network tries again, and gets the error.
                 if let Err(error) = networks.adopt(network) {
                     tracing::warn!(

@@ -189,6 +189,8 @@ fn on_threads(work: impl Future<Output = Result<(), StartError>>) -> Result<(), 
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("gantry")
+        // Each plug-in that hangs may hold 256.
+        .max_blocking_threads(2048)
         .build()
         .map_err(|source| StartError::System { act: "start the threads of the daemon", source })?;
     let result = runtime.block_on(work);

@@ -194,7 +194,9 @@ impl ManagedPlugins {
             return Err(parameter(format!("the name of a plugin can't have a digest: give {name} an alias")));
         }
         let name = name.clone().with_default_tag().familiar();
-        if lock(&self.all).contains_key(&name) { Err(taken(&name)) } else { Ok(name) }
+        // It would stand in for a plug-in of the folders whenever that is away.
+        let short = name.strip_suffix(":latest").unwrap_or(&name);
+        if self.context.config.plugins.known_as(short).is_some() { Err(taken(short)) } else { Ok(name) }
     }
 
     async fn add(

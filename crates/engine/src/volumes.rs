@@ -30,6 +30,7 @@ use jiff::Timestamp;
 use locks::Locks;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 /// Docker's label for volumes without a name from the user. `volume prune` removes these.
@@ -52,7 +53,11 @@ struct Inner {
     known: Mutex<HashMap<String, VolumeRecord>>,
     /// Containers that refer to a volume, including those that are being created.
     users: Mutex<Users>,
+    /// The names that each plug-in has listed last.
+    listed: Mutex<BTreeMap<String, BTreeSet<String>>>,
     locks: Locks,
+    /// Whether the engine has found all its containers again.
+    is_open: AtomicBool,
 }
 
 impl std::fmt::Debug for Volumes {
@@ -73,7 +78,9 @@ impl Volumes {
             drivers: RwLock::new(BTreeMap::from([(LOCAL.to_owned(), local)])),
             known: Mutex::new(known),
             users: Mutex::default(),
+            listed: Mutex::default(),
             locks: Locks::default(),
+            is_open: AtomicBool::new(false),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -91,8 +98,7 @@ impl Volumes {
 
     /// The driver of this name. Each name that the engine does not have is that of a plug-in, which may be absent.
     fn driver(&self, name: &str) -> Arc<dyn VolumeDriver> {
-        let context = Arc::clone(&self.inner.context);
-        self.built_in(name).unwrap_or_else(|| Arc::new(plugin::External { context, name: name.to_owned() }))
+        self.built_in(name).unwrap_or_else(|| Arc::new(self.plugin(name)))
     }
 
     fn known(&self, name: &str) -> Option<VolumeRecord> {
@@ -132,11 +138,13 @@ impl Volumes {
     /// of the existing one.
     pub async fn create(&self, mut request: VolumeRequest) -> Result<VolumeView> {
         self.check(&mut request)?;
-        let name = named(&request)?;
+        let (this, name) = (self.clone(), named(&request)?);
         let anonymous = request.name.as_deref().is_none_or(str::is_empty);
-        let _alone = self.inner.locks.alone(&name).await;
-        let record = self.ensure(name, request, anonymous, None).await?;
-        Ok(self.view(record))
+        to_its_end("making a volume", async move {
+            let _alone = this.inner.locks.alone(&name).await;
+            Ok(this.view(this.ensure(name, request, anonymous, None).await?))
+        })
+        .await
     }
 
     /// Also completes the name of a plug-in.
@@ -174,7 +182,7 @@ impl Volumes {
             return Ok(known);
         }
         let is_open = request.driver.is_empty() && request.options.is_empty() && !anonymous;
-        let found = if is_open { self.locate(&name).await } else { None };
+        let found = if is_open { self.locate(&name).await? } else { None };
         let driver = if request.driver.is_empty() { LOCAL.to_owned() } else { request.driver };
         let mut labels = request.labels;
         if anonymous {
@@ -240,9 +248,24 @@ impl Volumes {
     /// Removes a volume that no container refers to. With `force`, it is not an error if it does not exist, and a
     /// volume whose plug-in fails is forgotten.
     pub async fn remove(&self, name: &str, force: bool) -> Result<()> {
+        let (this, name) = (self.clone(), name.to_owned());
+        to_its_end("removing a volume", async move { this.remove_now(&name, force).await }).await
+    }
+
+    /// Removes the anonymous volume of a container that is gone. If that fails, the next engine tries again.
+    pub(crate) async fn remove_anonymous(&self, name: &str) -> Result<()> {
+        let Some(record) = self.known(name) else { return Ok(()) };
+        // The engine does not wait for a plug-in while it opens. It removes such volumes afterwards.
+        if self.external(&record.driver).is_some() && !self.inner.is_open.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.remove(name, false).await
+    }
+
+    async fn remove_now(&self, name: &str, force: bool) -> Result<()> {
         let _alone = self.inner.locks.alone(name).await;
         let record = match self.known(name) {
-            None => self.locate(name).await,
+            None => self.locate(name).await?,
             known => known,
         };
         let Some(record) = record else {
@@ -272,7 +295,7 @@ impl Volumes {
         let Some(external) = self.external(&record.driver).filter(|_| refusal.is_refusal()) else {
             return false;
         };
-        matches!(external.get(&record.name).await, Ok(None))
+        external.lacks(&record.name).await
     }
 
     /// Removes an unused volume. The caller must hold its lock.
@@ -368,6 +391,7 @@ impl Volumes {
         is_container: impl Fn(&str) -> bool,
         runs: impl Fn(&str) -> bool,
     ) {
+        self.inner.is_open.store(true, Ordering::Relaxed);
         let user_runs = |holder: &str| holder.split(' ').next().is_some_and(&runs);
         self.inner.context.config.plugins.debts().settle_others(plugin::HOLDER, user_runs);
         let users = self.users();
@@ -389,6 +413,14 @@ impl Volumes {
             if is_external { drop(tokio::spawn(removal)) } else { removal.await }
         }
     }
+}
+
+/// Work goes on if its caller gives up. Otherwise it would lose its lock while a driver is still at it.
+async fn to_its_end<T: Send + 'static>(
+    act: &'static str,
+    work: impl Future<Output = Result<T>> + Send + 'static,
+) -> Result<T> {
+    tokio::spawn(work).await.map_err(|_| Error::Cancelled(act))?
 }
 
 async fn volume_size(volume: &VolumeView) -> Result<u64> {

@@ -51,6 +51,7 @@ pub use error::{ErrorKind, NetworkError};
 pub use ipam::Kept;
 pub use local::Member;
 pub use networks::Networks;
+pub use plugin::needs_plugin;
 pub use probe::{Direction, PathReport, PathState};
 pub use sandbox::{Attachment, BoundPort, DnsSettings, Endpoint, PortSpec, Sandbox, SandboxSpec};
 

@@ -72,7 +72,7 @@ impl Networks {
         let gone: Vec<String> =
             self.lock().networks.values().filter(adopted).map(|local| local.network.id.clone()).collect();
         for id in gone {
-            if let Err(error) = self.remove(&id) {
+            if let Err(error) = self.undefine(&id).map(|_| self.settle_network_later(&id)) {
                 tracing::debug!(
                     network = id,
                     cause = crate::chain(&error),

@@ -34,13 +34,22 @@ fn ipam_of(spec: &NetworkSpec) -> Option<&str> {
     Some(spec.ipam.driver.as_str()).filter(|name| !matches!(*name, "" | DEFAULT_IPAM | NULL_IPAM))
 }
 
+/// Whether making a network may mean waiting for a plug-in.
+pub fn needs_plugin(spec: &NetworkSpec) -> bool {
+    crate::drivers::find(&spec.driver).is_err() || ipam_of(spec).is_some()
+}
+
 impl Networks {
     fn debts(&self) -> Debts<'_> {
         self.config.plugins.debts()
     }
 
     fn plugin(&self, kind: Kind, name: &str) -> Result<Plugin> {
-        gantry_plugin::wait(self.config.plugins.find(kind, name)).map_err(|error| match error {
+        let find = async {
+            let plugin = self.config.plugins.find(kind, name).await?;
+            self.debts().catch_up(&plugin).await.map(|()| plugin)
+        };
+        gantry_plugin::wait(find).map_err(|error| match error {
             gantry_plugin::Error::NotFound(name) => NetworkError::UnknownDriver(name),
             other => other.into(),
         })
@@ -57,6 +66,11 @@ impl Networks {
     /// Gives back what plug-ins have given a network. Blocks.
     pub(crate) fn settle_network(&self, network: &str) {
         self.debts().settle(&network_holder(network));
+    }
+
+    /// The same without waiting.
+    pub(crate) fn settle_network_later(&self, network: &str) {
+        self.debts().settle_others(NETWORK, |other| other != network);
     }
 
     /// Gives back what plug-ins have given a sandbox in a network. Blocks.

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The first call to a plug-in that was found in a folder.
@@ -33,6 +34,8 @@ pub struct Plugin {
     address: Arc<Address>,
     managed: Option<Arc<Managed>>,
     patience: Duration,
+    /// A permit for each call that may wait for it.
+    pub(crate) room: Option<Arc<Semaphore>>,
 }
 
 /// A plug-in that the engine runs, as far as its callers need to know it.
@@ -98,7 +101,7 @@ impl Managed {
 
 impl Plugin {
     pub(crate) fn found(name: &str, address: Address, patience: Duration) -> Self {
-        Self { name: name.into(), address: Arc::new(address), managed: None, patience }
+        Self { name: name.into(), address: Arc::new(address), managed: None, patience, room: None }
     }
 
     /// The plug-in that listens there.
@@ -106,7 +109,7 @@ impl Plugin {
         let socket = Path::new("plugins").join(&managed.socket);
         let address = Address::Beneath { folder: managed.shared.clone(), socket, user: managed.user };
         let name = managed.name.as_str().into();
-        Self { name, address: Arc::new(address), managed: Some(Arc::new(managed)), patience }
+        Self { name, address: Arc::new(address), managed: Some(Arc::new(managed)), patience, room: None }
     }
 
     /// Its name. That of a managed plug-in has a tag.
@@ -117,6 +120,11 @@ impl Plugin {
     /// What the engine knows of it, if the engine runs it.
     pub fn as_managed(&self) -> Option<&Managed> {
         self.managed.as_deref()
+    }
+
+    /// How long a call may take.
+    pub fn patience(&self) -> Duration {
+        self.patience
     }
 
     /// The same plug-in, for calls that wait at most so long.
@@ -143,6 +151,11 @@ impl Plugin {
         self.address.connect().await.is_ok()
     }
 
+    /// Ends well if it takes connections, or soon does.
+    pub(crate) async fn reach(&self) -> Result<()> {
+        self.connect_in_time().await.map(drop).map_err(|source| self.failed("give something back", source))
+    }
+
     /// Makes a call, such as `VolumeDriver.Mount`. The answer is read as Go reads it: keys count in any case.
     pub async fn call<A: DeserializeOwned>(&self, method: &str, request: &impl Serialize) -> Result<A> {
         let request = serde_json::to_vec(request).map_err(|error| self.invalid(method, error))?;
@@ -160,14 +173,22 @@ impl Plugin {
     }
 
     async fn exchange(&self, method: &str, body: Vec<u8>) -> Result<(StatusCode, Bytes), Failure> {
-        let began = Instant::now();
-        let connected = tokio::time::timeout(self.patience, self.connect()).await;
-        let connection = connected.unwrap_or_else(|late| Err(late.into()));
-        let connection = connection
-            .map_err(|source| Failure::Unreachable { address: self.address.to_string(), source })?;
+        let permit = self.room.as_deref().map(Semaphore::try_acquire).transpose();
+        let _permit = permit
+            .map_err(|_| self.unreachable(std::io::Error::other("too many calls wait for its answer")))?;
+        let (began, connection) = (Instant::now(), self.connect_in_time().await?);
         let left = self.patience.saturating_sub(began.elapsed());
         let answer = tokio::time::timeout(left, post(connection, method, body)).await;
         answer.map_err(|_| Failure::Silent(self.patience))?
+    }
+
+    fn unreachable(&self, source: std::io::Error) -> Failure {
+        Failure::Unreachable { address: self.address.to_string(), source }
+    }
+
+    async fn connect_in_time(&self) -> Result<Box<dyn Connection>, Failure> {
+        let connected = tokio::time::timeout(self.patience, self.connect()).await;
+        connected.unwrap_or_else(|late| Err(late.into())).map_err(|source| self.unreachable(source))
     }
 
     async fn connect(&self) -> std::io::Result<Box<dyn Connection>> {

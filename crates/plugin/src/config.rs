@@ -267,8 +267,17 @@ impl Config {
         ask(has_network, "network", "use this network of the host", &network);
         ask(self.ipc_host, "host ipc namespace", "share memory with the host's processes", &yes);
         ask(self.pid_host, "host pid namespace", "see the host's processes", &yes);
-        for mount in &self.mounts {
-            ask(mount.source.is_some(), "mount", "use this path of the host", mount.source.as_slice());
+        for Mount { source, r#type, options, .. } in &self.mounts {
+            let Some(source) = source else { continue };
+            // Other file systems may take paths of the host from their options, as overlay does.
+            let is_bind =
+                r#type == "bind" || options.iter().any(|it| matches!(it.as_str(), "bind" | "rbind"));
+            let what = if is_bind {
+                source.clone()
+            } else {
+                format!("{source} type {type} ({})", options.join(","))
+            };
+            ask(true, "mount", "use this path of the host", &[what]);
         }
         for device in &self.linux.devices {
             ask(device.path.is_some(), "device", "use this device of the host", device.path.as_slice());
@@ -378,7 +387,7 @@ mod tests {
             "interface": {"types": ["docker.volumedriver/1.0", "docker.csinode/1.0"], "socket": "p.sock"},
             "network": {"type": "host"},
             "linux": {"capabilities": ["CAP_SYS_ADMIN"], "devices": [{"path": "/dev/fuse"}]},
-            "mounts": [{"name": "state", "source": "/a", "destination": "/state", "settable": ["source"]}],
+            "mounts": [{"name": "state", "source": "/a", "destination": "/state", "type": "bind", "settable": ["source"]}],
             "env": [
                 {"name": "DEBUG", "value": debug, "settable": ["value"]},
                 {"name": "my.key", "settable": ["value"]},
@@ -417,6 +426,11 @@ mod tests {
             ["network", "mount", "device", "capabilities"]
         );
         assert_eq!((config.check_granted(&asked), config.kinds()), (Ok(()), vec![Kind::Volume]));
+        let mut other = config.clone();
+        (other.mounts[0].r#type, other.mounts[0].options) = ("overlay".into(), vec!["lowerdir=/b:/c".into()]);
+        assert!(
+            other.check_granted(&asked).unwrap_err().to_string().contains("/a type overlay (lowerdir=/b:/c)")
+        );
         for at in 0..asked.len() {
             let mut granted = asked.clone();
             granted[at].value = vec!["other".to_owned()];

@@ -180,4 +180,39 @@ mod tests {
         assert!(address("odd").contains("must begin with unix://"));
         assert_eq!(look(&folders, "deep/deep"), None);
     }
+
+    #[tokio::test]
+    async fn a_plugin_behind_tls_is_asked_only_with_a_certificate_that_is_trusted() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        let [own, other] =
+            [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
+        let server = rustls::ServerConfig::builder().with_no_client_auth();
+        let server = server.with_single_cert(vec![own.cert.der().clone()], own.signing_key.into()).unwrap();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = format!("https://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(server));
+            while let Ok((stream, _)) = listener.accept().await {
+                let Ok(mut stream) = acceptor.accept(stream).await else { continue };
+                stream.read_u8().await.unwrap();
+                stream
+                    .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 24\r\n\r\n{\"Implements\":[\"authz\"]}")
+                    .await
+                    .unwrap();
+                let _closed = stream.read_to_end(&mut Vec::new()).await;
+            }
+        });
+        let folder = tempfile::tempdir().unwrap();
+        let config = crate::PluginsConfig { folders: vec![folder.path().to_owned()], ..Default::default() };
+        let plugins = crate::Plugins::open(config, folder.path().join("debts")).unwrap();
+        for (name, authority) in [("own", own.cert.pem()), ("other", other.cert.pem())] {
+            let path = folder.path().join(format!("{name}.crt"));
+            let specification = serde_json::json!({ "Addr": address, "TLSConfig": { "CAFile": path } });
+            std::fs::write(path.with_extension("json"), specification.to_string()).unwrap();
+            std::fs::write(path, authority).unwrap();
+        }
+        plugins.find(crate::Kind::Authorization, "own").await.unwrap();
+        let refusal = plugins.find(crate::Kind::Authorization, "other").await.unwrap_err();
+        assert!(gantry_model::error::chain(&refusal).contains("certificate"), "{refusal:?}");
+    }
 }

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `plugins` | all plug-ins of a node: those that the engine runs, and those that were found and activated |
 //! | `debts` | calls that undo earlier ones. They are made even if the daemon or the plug-in was away meanwhile |
+//! | `ledger` | their record |
 //! | `discovery` | sockets and specification files in folders |
 //! | `client`, `address` | one call, and its connection |
 //! | `config` | what a managed plug-in says about itself, and its settings. Pure |
@@ -21,6 +22,7 @@ mod debts;
 mod discovery;
 mod error;
 mod kind;
+mod ledger;
 mod plugins;
 
 pub use client::{Managed, Nothing, Place, Plugin};

@@ -1,10 +1,11 @@
 //! All plug-ins of a node, by kind and name.
 
 use crate::client::{ACTIVATE, Managed, Plugin};
-use crate::debts::{Debts, Ledger};
+use crate::debts::Debts;
 use crate::discovery::{self, Sighting};
 use crate::error::{Error, Failure, Result};
 use crate::kind::Kind;
+use crate::ledger::Ledger;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -12,12 +13,15 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// How long a question to all plug-ins waits. Its asker may need none of them.
 const SURVEY: Duration = Duration::from_secs(5);
 /// For so long a plug-in that has not answered such a question is not asked again.
 const LEFT_OUT: Duration = Duration::from_secs(60);
+
+/// So many calls may wait for one plug-in. Most have a thread that blocks, and the rest of the daemon needs some, too.
+const WAITING: usize = 256;
 
 /// Where plug-ins are, and how long they may take.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +54,8 @@ struct Inner {
     activated: Mutex<BTreeMap<String, Activated>>,
     /// Since when each plug-in is left out of questions to all.
     silent: Mutex<BTreeMap<String, Instant>>,
+    /// The room for calls to each plug-in.
+    rooms: Mutex<BTreeMap<String, Arc<Semaphore>>>,
     ledger: Ledger,
 }
 
@@ -90,8 +96,8 @@ impl Plugins {
     }
 
     fn new(config: PluginsConfig, ledger: Ledger) -> Self {
-        let (managed, activated, silent) = Default::default();
-        Self { inner: Arc::new(Inner { config, managed, activated, silent, ledger }) }
+        let (managed, activated, silent, rooms) = Default::default();
+        Self { inner: Arc::new(Inner { config, managed, activated, silent, rooms, ledger }) }
     }
 
     /// What is owed to them.
@@ -105,12 +111,19 @@ impl Plugins {
     }
 
     async fn find_within(&self, kind: Kind, name: &str, patience: Duration) -> Result<Plugin> {
-        let managed = self.inner.managed.borrow().get(&full_name(name)).cloned();
-        let (plugin, kinds) = match managed {
+        let managed = self.known_as(name).and_then(|name| self.inner.managed.borrow().get(&name).cloned());
+        let (mut plugin, kinds) = match managed {
             Some(Managed { name, pid: None, .. }) => return Err(Error::Disabled(name)),
             Some(managed) => (Plugin::managed(managed.clone(), self.inner.config.patience), managed.kinds),
             None => self.activate(name, patience).await.map(|found| (found.plugin, found.kinds))?,
         };
+        // The API's requests wait without a thread, and there may be any number of them.
+        if kind != Kind::Authorization {
+            let room = || Arc::new(Semaphore::new(WAITING));
+            plugin.room = Some(Arc::clone(
+                lock(&self.inner.rooms).entry(plugin.name().to_owned()).or_insert_with(room),
+            ));
+        }
         match kinds.contains(&kind) {
             true => Ok(plugin),
             false => Err(Error::OtherKind { plugin: plugin.name().to_owned(), kind }),
@@ -133,13 +146,11 @@ impl Plugins {
         Ok(activated)
     }
 
-    /// The name by which a plug-in is known, if it exists. Nobody is asked.
+    /// The name by which a plug-in is known, if it exists. One that the administrator has put into a folder goes before a managed
+    /// one, which any client of the API can make. Nobody is asked.
     pub fn known_as(&self, name: &str) -> Option<String> {
-        let full = full_name(name);
-        if self.inner.managed.borrow().contains_key(&full) {
-            return Some(full);
-        }
-        discovery::look(&self.inner.config.folders, name).map(|_| name.to_owned())
+        let found = discovery::look(&self.inner.config.folders, name).map(|_| name.to_owned());
+        found.or_else(|| Some(full_name(name)).filter(|full| self.inner.managed.borrow().contains_key(full)))
     }
 
     /// The names of the enabled and the activated plug-ins of a kind. Nobody is asked.
@@ -195,8 +206,9 @@ impl Plugins {
             let source = Failure::Silent(SURVEY.min(self.inner.config.patience));
             return Err(Error::Call { plugin: name.to_owned(), method: method.to_owned(), source });
         }
-        let answer = call.await;
-        if matches!(answer.as_ref().err().and_then(Error::failure), Some(Failure::Silent(_))) {
+        let (began, answer) = (Instant::now(), call.await);
+        let has_answered = answer.as_ref().map_or_else(Error::is_refusal, |_| true);
+        if !has_answered && began.elapsed() >= SURVEY.min(self.inner.config.patience) / 4 {
             lock(&self.inner.silent).insert(name.to_owned(), Instant::now());
         }
         answer
@@ -204,7 +216,9 @@ impl Plugins {
 
     /// Makes a managed plug-in known, or tells what has changed.
     pub fn announce(&self, managed: Managed) {
-        lock(&self.inner.silent).remove(&managed.name);
+        if managed.pid.is_none() {
+            lock(&self.inner.silent).remove(&managed.name);
+        }
         self.inner.managed.send_modify(|all| drop(all.insert(managed.name.clone(), managed)));
     }
 

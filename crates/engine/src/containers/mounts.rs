@@ -23,11 +23,11 @@ pub(crate) fn view(mount: &ContainerMount, volume_path: impl FnOnce(&str) -> Pat
                 "rprivate".clone_into(&mut point.propagation);
             }
         }
-        MountSource::Volume { name, .. } => {
+        MountSource::Volume { name, driver, .. } => {
             "volume".clone_into(&mut point.r#type);
             point.name.clone_from(name);
             point.source = volume_path(name).to_string_lossy().into_owned();
-            "local".clone_into(&mut point.driver);
+            if driver.is_empty() { "local" } else { driver }.clone_into(&mut point.driver);
         }
         MountSource::Image { name, id, .. } => {
             "image".clone_into(&mut point.r#type);

@@ -168,8 +168,8 @@ impl Containers {
 
     async fn remove_anonymous_volumes(&self, volumes: Vec<String>) {
         for name in volumes {
-            match self.volumes.remove(&name, true).await {
-                Ok(()) => {}
+            match self.volumes.remove_anonymous(&name).await {
+                Ok(()) | Err(Error::NoSuchVolume(_)) => {}
                 // Another container uses it through volumes-from.
                 Err(Error::VolumeInUse { .. }) => self.volumes.disown(&name, Timestamp::now()),
                 Err(error) => tracing::warn!(volume = name, error = error.whole(), "remove anonymous volume"),

@@ -8,6 +8,7 @@ use crate::error::{Error, Result};
 use crate::filter;
 use crate::record::VolumeRecord;
 use crate::request::{Filters, VolumeView};
+use gantry_linux::root::{Links, Root};
 use gantry_model::digest::Digest;
 use gantry_model::error::chain;
 use gantry_plugin::{Kind, Nothing, Place, Plugin, wait};
@@ -17,9 +18,13 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How the holders of mounts begin among the debts. The container's id follows.
 pub(super) const HOLDER: &str = "volume ";
+
+/// How long a question waits whose answer is not needed.
+const BRIEF: Duration = Duration::from_secs(2);
 
 /// A volume as its plug-in describes it.
 #[derive(Debug, Default, Deserialize)]
@@ -48,8 +53,8 @@ struct Capabilities {
 
 /// The plug-in of this name. It is looked up for each call, because it may have been started again.
 pub(super) struct External {
-    pub context: Arc<Context>,
-    pub name: String,
+    context: Arc<Context>,
+    name: String,
 }
 
 impl External {
@@ -70,12 +75,33 @@ impl External {
         }
     }
 
+    /// Whether the plug-in certainly does not have a volume.
+    pub async fn lacks(&self, name: &str) -> bool {
+        let answer = async { self.plugin().await?.call::<Answer>("VolumeDriver.List", &json!({})).await };
+        answer.await.is_ok_and(|answer| answer.volumes.iter().all(|volume| volume.name != name))
+    }
+
     /// Whether its volumes are the same on all nodes. A plug-in need not say so.
     pub async fn is_global(&self) -> bool {
-        let answer =
-            async { self.plugin().await?.call::<Answer>("VolumeDriver.Capabilities", &json!({})).await };
+        let answer = async {
+            self.plugin().await?.within(BRIEF).call::<Answer>("VolumeDriver.Capabilities", &json!({})).await
+        };
         answer.await.is_ok_and(|answer| answer.capabilities.scope.eq_ignore_ascii_case("global"))
     }
+}
+
+/// Looks at a mount point on a thread of its own, because the server of its file system may never answer.
+fn probe(place: &Place, patience: Duration) -> std::result::Result<(), String> {
+    let identity = |root: &Root| root.stat("", Links::Follow).ok().map(|stat| (stat.st_dev, stat.st_ino));
+    let (place, (tell, told)) = (place.clone(), std::sync::mpsc::channel());
+    let look = move || match identity(&place.open().map_err(|error| chain(&error))?) {
+        Some(found) if Root::open("/").ok().as_ref().and_then(identity) == Some(found) => {
+            Err("it is the host's root".to_owned())
+        }
+        _ => Ok(()),
+    };
+    std::thread::Builder::new().spawn(move || tell.send(look())).map_err(|error| error.to_string())?;
+    told.recv_timeout(patience).unwrap_or_else(|_| Err("its file system does not answer".to_owned()))
 }
 
 fn holder(name: &str, user: &str) -> String {
@@ -108,14 +134,15 @@ impl VolumeDriver for External {
             let undo = ("VolumeDriver.Unmount", request.clone());
             let answer: Answer =
                 debts.borrow(&holder, (&plugin, Kind::Volume), (MOUNT, request), undo).await?;
-            let path = Path::new(&answer.mountpoint);
-            let place = plugin.place(path);
-            if !path.is_absolute() || place.inside.as_os_str().is_empty() && place.root == Path::new("/") {
-                return Err(plugin.invalid(MOUNT, format!("{path:?} is no mount point of a volume")));
-            }
-            place
-                .open()
-                .map_err(|error| plugin.invalid(MOUNT, format!("its mount point: {}", chain(&error))))?;
+            let place = plugin.place(Path::new(&answer.mountpoint));
+            let checked = if answer.mountpoint.starts_with('/') {
+                probe(&place, plugin.patience())
+            } else {
+                Err("it is relative".to_owned())
+            };
+            checked.map_err(|why| {
+                plugin.invalid(MOUNT, format!("{:?} is no mount point: {why}", answer.mountpoint))
+            })?;
             debts.remember(&holder, &place).map(|()| place)
         })?;
         Ok(place)
@@ -146,20 +173,32 @@ impl VolumeDriver for External {
 impl Volumes {
     /// The plug-in behind the name of a driver, unless the engine has such a driver itself.
     pub(super) fn external(&self, driver: &str) -> Option<External> {
-        let context = Arc::clone(&self.inner.context);
-        self.built_in(driver).is_none().then(|| External { context, name: driver.to_owned() })
+        self.built_in(driver).is_none().then(|| self.plugin(driver))
     }
 
-    /// Asks all plug-ins for a volume that the engine does not know.
-    pub(super) async fn locate(&self, name: &str) -> Option<VolumeRecord> {
+    pub(super) fn plugin(&self, name: &str) -> External {
+        External { context: Arc::clone(&self.inner.context), name: name.to_owned() }
+    }
+
+    /// Asks all plug-ins for a volume that the engine does not know. One that fails counts only if it has listed the name: its
+    /// volume must not be hidden by a new one.
+    pub(super) async fn locate(&self, name: &str) -> Result<Option<VolumeRecord>> {
         let (plugins, request) = (&self.inner.context.config.plugins, json!({ "Name": name }));
-        let answers = plugins.survey::<Answer>(Kind::Volume, "VolumeDriver.Get", &request).await;
-        let (driver, described) =
-            answers.into_iter().find_map(|(driver, it)| Some((driver, it.ok()?.volume?)))?;
-        // Some plug-ins describe whatever they are asked for, as an empty volume.
-        let described = Some(described).filter(|described| described.name == name)?;
-        let is_global = self.external(&driver)?.is_global().await;
-        Some(described.record(driver, is_global))
+        let listed_by =
+            lock(&self.inner.listed).iter().find(|(_, names)| names.contains(name)).map(|(it, _)| it.clone());
+        let found = match listed_by.filter(|driver| plugins.known_as(driver).is_some()) {
+            Some(driver) => self.plugin(&driver).get(name).await?.map(|described| (driver, described)),
+            None => {
+                let answers = plugins.survey::<Answer>(Kind::Volume, "VolumeDriver.Get", &request).await;
+                let mut found =
+                    answers.into_iter().filter_map(|(driver, it)| Some((driver, it.ok()?.volume?)));
+                // Some plug-ins describe whatever they are asked for, as an empty volume.
+                found.find(|(_, described)| described.name == name)
+            }
+        };
+        let Some((driver, described)) = found else { return Ok(None) };
+        let is_global = self.plugin(&driver).is_global().await;
+        Ok(Some(VolumeRecord { name: name.to_owned(), ..described.record(driver, is_global) }))
     }
 
     /// A volume by name. A plug-in is asked what it has to say about it.
@@ -167,7 +206,7 @@ impl Volumes {
         let missing = || Error::NoSuchVolume(name.to_owned());
         let record = match self.known(name) {
             Some(record) => record,
-            None => self.locate(name).await.ok_or_else(missing)?,
+            None => self.locate(name).await?.ok_or_else(missing)?,
         };
         let Some(external) = self.external(&record.driver) else { return Ok(self.view(record)) };
         let described = external.get(name).await?.ok_or_else(missing)?;
@@ -185,6 +224,7 @@ impl Volumes {
             let Ok(answer) = answer.inspect_err(|error| warnings.push(chain(error))) else { continue };
             let mut listed: BTreeMap<String, Described> =
                 answer.volumes.into_iter().map(|described| (described.name.clone(), described)).collect();
+            lock(&self.inner.listed).insert(driver.clone(), listed.keys().cloned().collect());
             let users = self.users();
             all.retain(|name, it| {
                 it.driver != driver || listed.contains_key(name) || users.contains_key(name)

@@ -124,7 +124,7 @@ impl Volumes {
     /// The content of a volume that no running container need have. It stays mounted until the second value is dropped. Blocks.
     pub(crate) fn visit(&self, name: &str) -> Result<(Root, Visit)> {
         let record = self.record(name)?;
-        let visit = Visit { volumes: self.clone(), name: name.to_owned(), user: random_id()? };
+        let visit = Visit { volumes: self.clone(), record: record.clone(), user: random_id()? };
         let place = self.driver(&record.driver).mount(name, &record.options, &visit.user)?;
         Ok((place.open()?, visit))
     }
@@ -137,9 +137,14 @@ impl Volumes {
     }
 
     pub(super) fn unmount_one(&self, name: &str, user: &str) {
-        let Ok(record) = self.record(name) else { return };
-        if let Err(error) = self.driver(&record.driver).unmount(name, &record.options, user) {
-            tracing::warn!(volume = name, error = error.whole(), "unmount volume");
+        if let Some(record) = self.known(name) {
+            self.end_use(&record, user);
+        }
+    }
+
+    fn end_use(&self, record: &VolumeRecord, user: &str) {
+        if let Err(error) = self.driver(&record.driver).unmount(&record.name, &record.options, user) {
+            tracing::warn!(volume = record.name, error = error.whole(), "unmount volume");
         }
     }
 
@@ -170,13 +175,14 @@ impl Volumes {
 #[derive(Debug)]
 pub(crate) struct Visit {
     volumes: Volumes,
-    name: String,
+    /// The volume may be removed meanwhile.
+    record: VolumeRecord,
     user: String,
 }
 
 impl Drop for Visit {
     fn drop(&mut self) {
-        self.volumes.unmount_one(&self.name, &self.user);
+        self.volumes.end_use(&self.record, &self.user);
     }
 }
 

@@ -286,3 +286,27 @@ impl<W: Write> Write for Hashed<W> {
         self.0.flush()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_layer_hides_files_of_an_earlier_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let package = PluginPackage(folder.path().to_owned());
+        package.content().unwrap();
+        for names in [["a/old", "b/gone", "b/stays"], ["a/new", "a/.wh..wh..opq", "b/.wh.gone"]] {
+            let mut layer = tar::Builder::new(File::create(folder.path().join("layer")).unwrap());
+            for name in names {
+                let mut header = tar::Header::new_gnu();
+                header.set_metadata(&File::create(folder.path().join("empty")).unwrap().metadata().unwrap());
+                layer.append_data(&mut header, name, io::empty()).unwrap();
+            }
+            layer.finish().unwrap();
+            package.apply(&folder.path().join("layer")).unwrap();
+        }
+        let root = open(&package.rootfs()).unwrap();
+        assert_eq!([root.read_dir("a").unwrap(), root.read_dir("b").unwrap()], [["new"], ["stays"]]);
+    }
+}

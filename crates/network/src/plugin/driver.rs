@@ -186,6 +186,12 @@ impl Networks {
         let InterfaceName { src_name, dst_prefix } = &joined.interface_name;
         let link = self.host.link(&definition::link_name(src_name)?)?;
         let link = link.ok_or_else(|| NetworkError::Invalid(format!("the node has no link {src_name}")))?;
+        let addresses = self.host.route("addresses", |socket| socket.addresses())?;
+        let has_address =
+            addresses.iter().any(|it| it.link == link.index && !crate::host::is_link_local(it.ip));
+        if has_address || link.master != 0 || link.alias.starts_with(&format!("{}:", self.config.table)) {
+            return Err(NetworkError::Invalid(format!("the node uses the link {src_name} itself")));
+        }
         let endpoint = &mut plan.record.endpoint;
         if endpoint.mac.is_empty() {
             endpoint.mac = link.mac.to_string();
