@@ -24,7 +24,7 @@ def of_request(call):
     path = re.sub(r"^/v[0-9.]+", "", urllib.parse.unquote(call["RequestUri"].split("?")[0]))
     if call.get("User") == "viewer" and call["RequestMethod"] not in ("GET", "HEAD"):
         return verdict("viewer may only read")
-    if re.fullmatch(r"/containers/(create|.+/exec)", path) and ("privileged", True) in objects(call.get("RequestBody")):
+    if re.match(r"/(containers|services)/", path) and ("privileged", True) in objects(call.get("RequestBody")):
         return verdict("nobody may run privileged containers")
     return verdict(None)
 
