@@ -100,6 +100,15 @@ impl NetNs {
     /// a namespace. `inside` runs in the namespace, in the thread that created it, so that the namespace need
     /// not be entered again.
     pub fn create<T: Send>(path: &Path, inside: impl FnOnce() -> T + Send) -> Result<(Self, T), Error> {
+        Self::create_for(None, path, inside)
+    }
+
+    /// The same for a namespace that belongs to a user namespace, if the path of one is given.
+    pub fn create_for<T: Send>(
+        owner: Option<&Path>,
+        path: &Path,
+        inside: impl FnOnce() -> T + Send,
+    ) -> Result<(Self, T), Error> {
         let fail = |act| {
             move |source: rustix::io::Errno| Error::Path { act, path: path.to_owned(), source: source.into() }
         };
@@ -108,7 +117,10 @@ impl NetNs {
         std::thread::scope(|scope| {
             scope
                 .spawn(|| {
-                    unshare_network()?;
+                    match owner {
+                        Some(owner) => Self::owned_by(owner)?.enter()?,
+                        None => unshare_network()?,
+                    }
                     let netns = Self::current()?;
                     rustix::mount::mount("/proc/thread-self/ns/net", path, "none", MountFlags::BIND, None)
                         .map_err(fail("bind"))?;
@@ -117,6 +129,11 @@ impl NetNs {
                 .join()
                 .unwrap_or_else(|_| Err(step("create")(io::Error::other("the helper thread panicked"))))
         })
+    }
+
+    fn owned_by(owner: &Path) -> Result<Self, Error> {
+        let made = crate::namespace::open(owner).and_then(|owner| crate::userns::new_network(owner.as_fd()));
+        made.map(|fd| Self { fd }).map_err(step("give a user namespace its"))
     }
 
     /// Runs `f` in this namespace, in a new thread that ends afterwards. So the caller's threads never change

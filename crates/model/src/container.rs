@@ -7,6 +7,7 @@
 
 mod device;
 mod health;
+mod isolation;
 mod mount;
 mod parts;
 mod port;
@@ -15,6 +16,7 @@ mod spec;
 
 pub use device::*;
 pub use health::*;
+pub use isolation::*;
 pub use mount::*;
 pub use parts::*;
 pub use port::*;

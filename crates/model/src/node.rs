@@ -145,6 +145,9 @@ pub struct NodeResources {
     /// Bytes.
     #[serde(rename = "MemoryBytes")]
     pub memory_bytes: i64,
+    /// What else tasks can reserve.
+    #[serde(rename = "GenericResources", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
+    pub generic_resources: Vec<crate::service::GenericResource>,
 }
 
 /// The engine of a node.

@@ -10,7 +10,7 @@
 
 use crate::id::{NodeId, ServiceId, TaskId};
 use crate::job::{Call, RunId, Work};
-use crate::service::{PortConfig, TaskSpec, Version};
+use crate::service::{GenericResource, PortConfig, TaskSpec, Version};
 use crate::shared::Shared;
 use crate::time::Time;
 use crate::words::words;
@@ -147,6 +147,9 @@ pub struct Task {
         skip_serializing_if = "Vec::is_empty"
     )]
     pub host_ports: Vec<PortConfig>,
+    /// The generic resources of its node that it has until it ends.
+    #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
+    pub assigned_generic_resources: Vec<GenericResource>,
     /// Earliest start of a replacement; `None` means at once.
     #[serde(rename = "GantryStartAfter", with = "blank", skip_serializing_if = "Option::is_none")]
     pub start_after: Option<Time>,

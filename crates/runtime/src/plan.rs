@@ -28,7 +28,7 @@ use crate::{
     monitor::Overlay,
     oci::{Capabilities, Linux, Spec},
 };
-pub use mounts::{PlannedMount, RootSource, rootfs_path};
+pub use mounts::{PlannedMount, RootSource, mount_overlay, rootfs_path};
 pub use namespaces::{IdMaps, Joined, NamespacePlan, flag_of, joined, path_of};
 use sysctls::Sysctl;
 

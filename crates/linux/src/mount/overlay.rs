@@ -2,16 +2,36 @@
 
 use std::{
     io,
-    os::fd::{AsRawFd, OwnedFd},
+    os::fd::{AsFd, AsRawFd, OwnedFd},
     path::{Path, PathBuf},
 };
 
 use rustix::fs::{Mode, OFlags};
 
-use super::{Detached, MountError, Parameter};
+use super::{Attributes, Depth, Detached, MountError, Parameter, Propagation, set_attributes};
+use crate::{
+    namespace::{self, Namespaces},
+    userns::{self, Shift},
+};
 
 /// Longest value for fsconfig(2), which copies at most 256 bytes including the terminating zero.
 const LONGEST: usize = 255;
+
+/// The attribute by which overlayfs knows an opaque folder. Only root of the host may use the trusted ones.
+pub fn opaque_mark() -> &'static str {
+    if userns::is_hosts() { "trusted.overlay.opaque" } else { "user.overlay.opaque" }
+}
+
+/// What is special about an overlay.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct OverlayOptions<'a> {
+    /// Nothing is synchronised to the disk.
+    pub volatile: bool,
+    /// The label of all its files under SELinux.
+    pub label: Option<&'a str>,
+    /// It shows the owners of its layers as a user namespace with these maps has them. On the disk they stay as they are.
+    pub shift: Option<&'a Shift>,
+}
 
 impl Detached {
     /// Mounts an overlay of the folders `lower` (the topmost first) under `upper`.
@@ -21,15 +41,20 @@ impl Detached {
         volatile: bool,
         user_xattr: bool,
     ) -> Result<Detached, MountError> {
-        match one_by_one(lower, upper, &flags(volatile, user_xattr)) {
-            // Linux before 6.7 does not know lowerdir+. It reports that at this option or, before 6.5, only
-            // at the end.
-            Err(MountError::Option { source, .. } | MountError::Create { source, .. })
-                if source.raw_os_error() == Some(libc::EINVAL) =>
-            {
-                Detached::overlay_by_descriptors(lower, upper, volatile, user_xattr)
-            }
-            other => other,
+        joined(lower, upper, &flags(volatile, user_xattr))
+    }
+
+    /// The same with options. To be shifted, the upper folder and the work folder must have the same parent.
+    pub fn overlay_with(
+        lower: &[PathBuf],
+        upper: Option<(&Path, &Path)>,
+        options: OverlayOptions<'_>,
+    ) -> Result<Detached, MountError> {
+        let mut flags = flags(options.volatile, false);
+        flags.extend(options.label.map(|label| Parameter::Value("context", label)));
+        match options.shift {
+            Some(shift) => shifted(lower, upper, &flags, shift),
+            None => joined(lower, upper, &flags),
         }
     }
 
@@ -43,22 +68,81 @@ impl Detached {
         volatile: bool,
         user_xattr: bool,
     ) -> Result<Detached, MountError> {
-        let mut lower = lower.iter().map(|path| open(path)).collect::<Result<Vec<_>, _>>()?;
-        let upper =
-            upper.map(|(upper, work)| Ok::<_, MountError>((open(upper)?, open(work)?))).transpose()?;
-        let cannot = |source| MountError::Bind { path: "/proc/self/fd".into(), source };
-        let back = enter_descriptors().map_err(cannot)?;
-        let made = grouped(&mut lower).and_then(|groups| {
-            let names = if groups.is_empty() { list(&lower) } else { list(&groups) };
-            mount_named(&names, upper.as_ref(), &flags(volatile, user_xattr))
-        });
-        rustix::process::fchdir(&back).map_err(|error| cannot(error.into()))?;
-        made
+        by_descriptors(lower, upper, &flags(volatile, user_xattr))
     }
 }
 
+fn joined(
+    lower: &[PathBuf],
+    upper: Option<(&Path, &Path)>,
+    flags: &[Parameter<'_>],
+) -> Result<Detached, MountError> {
+    match one_by_one(lower, upper, flags) {
+        // Linux before 6.7 does not know lowerdir+. It reports that at this option or, before 6.5, only
+        // at the end.
+        Err(MountError::Option { source, .. } | MountError::Create { source, .. })
+            if source.raw_os_error() == Some(libc::EINVAL) =>
+        {
+            by_descriptors(lower, upper, flags)
+        }
+        other => other,
+    }
+}
+
+fn by_descriptors(
+    lower: &[PathBuf],
+    upper: Option<(&Path, &Path)>,
+    flags: &[Parameter<'_>],
+) -> Result<Detached, MountError> {
+    let mut lower = lower.iter().map(|path| open(path)).collect::<Result<Vec<_>, _>>()?;
+    let upper = upper.map(|(upper, work)| Ok::<_, MountError>((open(upper)?, open(work)?))).transpose()?;
+    let cannot = |source| MountError::Bind { path: "/proc/self/fd".into(), source };
+    let back = enter_descriptors().map_err(cannot)?;
+    let made = grouped(&mut lower).and_then(|groups| {
+        let names = if groups.is_empty() { list(&lower) } else { list(&groups) };
+        mount_named(&names, upper.as_ref(), flags)
+    });
+    rustix::process::fchdir(&back).map_err(|error| cannot(error.into()))?;
+    made
+}
+
+/// An overlay of id-mapped layers (Linux 5.19). Before 6.15 layers must be attached, so a thread does that in a mount
+/// namespace that ends with it.
+fn shifted(
+    lower: &[PathBuf],
+    upper: Option<(&Path, &Path)>,
+    flags: &[Parameter<'_>],
+    shift: &Shift,
+) -> Result<Detached, MountError> {
+    let failed = |source| MountError::Root { act: "shift the owners of the layers", source };
+    let maps = shift.namespace().map_err(failed)?;
+    let private = Attributes::propagation(Propagation::Private);
+    let mapped = |path: &Path| {
+        let tree = Detached::bind(path, Depth::This)?;
+        tree.set(Depth::This, private)?;
+        tree.map_ids(Depth::This, maps.as_fd()).map(|()| tree)
+    };
+    let folders = lower.iter().map(PathBuf::as_path).chain(upper.and_then(|(upper, _)| upper.parent()));
+    let trees = folders.map(mapped).collect::<Result<Vec<_>, _>>()?;
+    let join = || {
+        namespace::unshare(Namespaces::MOUNT).map_err(failed)?;
+        set_attributes(open(Path::new("/"))?.as_fd(), Depth::Recursive, private).map_err(failed)?;
+        // Any folder would do. They hide each other there, and are named by their descriptors.
+        let attach = |tree: Detached| tree.attach(open(Path::new("/sys"))?.as_fd());
+        let attached = trees.into_iter().map(attach).collect::<Result<Vec<_>, _>>()?;
+        let paths: Vec<PathBuf> =
+            attached.iter().map(|fd| format!("/proc/self/fd/{}", fd.as_raw_fd()).into()).collect();
+        let (lower, parent) = paths.split_at(lower.len());
+        let upper = upper.zip(parent.first()).map(|((upper, work), parent)| {
+            [upper, work].map(|path| parent.join(path.file_name().unwrap_or_default()))
+        });
+        joined(lower, upper.as_ref().map(|[upper, work]| (upper.as_path(), work.as_path())), flags)
+    };
+    shift.as_root(join).map_err(failed)?
+}
+
 fn flags(volatile: bool, user_xattr: bool) -> Vec<Parameter<'static>> {
-    let chosen = [(volatile, "volatile"), (user_xattr, "userxattr")];
+    let chosen = [(volatile, "volatile"), (user_xattr || !userns::is_hosts(), "userxattr")];
     chosen.iter().filter(|(wanted, _)| *wanted).map(|(_, name)| Parameter::Flag(name)).collect()
 }
 
@@ -122,7 +206,7 @@ fn grouped(lower: &mut Vec<OwnedFd>) -> Result<Vec<OwnedFd>, MountError> {
         // An overlay without an upper folder needs at least two lower ones.
         match <[OwnedFd; 1]>::try_from(rest) {
             Ok([only]) => groups.push(only),
-            Err(several) => groups.push(mount_named(&list(&several), None, &[])?.fd),
+            Err(several) => groups.push(mount_named(&list(&several), None, &flags(false, false))?.fd),
         }
     }
     Ok(groups)

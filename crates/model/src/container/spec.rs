@@ -1,6 +1,6 @@
 //! The specification of a container.
 
-use super::{ContainerMount, HealthCheck, HostPort, Mount, Port, Resources};
+use super::{ContainerMount, HealthCheck, HostPort, LabelOptions, Mount, Port, Resources, UserNamespace};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -84,6 +84,15 @@ pub struct Spec {
     /// Whether it is killed when the node's lease runs out, also while no daemon runs.
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub leased: bool,
+    /// Its user namespace.
+    #[serde(skip_serializing_if = "crate::is_zero")]
+    pub users: UserNamespace,
+    /// The most bytes that it may write above its image.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_limit: Option<u64>,
+    /// Whole names of devices that it has for itself while it runs: `nvidia.com/gpu=0`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reserved_devices: Vec<String>,
     /// The client's original texts.
     pub written: Written,
 }
@@ -403,6 +412,12 @@ pub struct SecurityOptions {
     pub writable_cgroups: Option<bool>,
     /// The system call filter; `None`: the default one, or none for a privileged container.
     pub seccomp: Option<Seccomp>,
+    /// Name of its AppArmor profile, or `unconfined`; `None`: the engine's own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub apparmor: Option<String>,
+    /// Its label under SELinux.
+    #[serde(skip_serializing_if = "crate::is_zero")]
+    pub label: LabelOptions,
 }
 
 /// A system call filter.
@@ -449,6 +464,9 @@ pub struct Written {
     pub security_opt: Vec<String>,
     /// Value of `--userns`.
     pub userns_mode: String,
+    /// Values of `--storage-opt`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub storage_opt: BTreeMap<String, String>,
     /// Value of `--isolation`.
     pub isolation: String,
 }

@@ -20,7 +20,7 @@ use crate::{
     error::{Act, Error, Result},
     mount_options::Kind,
     null,
-    plan::{Plan, PlannedMount, RootSource},
+    plan::{Plan, PlannedMount, RootSource, mount_overlay},
 };
 
 /// The root of a container that is being made.
@@ -43,13 +43,7 @@ impl Rootfs {
             RootSource::Tree(tree) => tree,
             RootSource::Later(path) => Detached::bind(&path, Depth::Recursive)
                 .act(|| format!("open root file system {}", path.display()))?,
-            RootSource::Overlay(overlay) => Detached::overlay(
-                &overlay.lower,
-                Some((&overlay.upper, &overlay.work)),
-                overlay.volatile,
-                false,
-            )
-            .act(|| format!("mount root file system over {}", overlay.upper.display()))?,
+            RootSource::Overlay(overlay) => mount_overlay(&overlay, &plan.spec)?,
         };
         let propagation = root_propagation(plan)?;
         propagate_host_mounts(propagation)?;

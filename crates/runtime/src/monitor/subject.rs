@@ -7,9 +7,10 @@ use std::{
 
 use gantry_linux::{
     cgroup::{Cgroup, Hierarchies},
-    mount::{self, Detached},
+    mount,
     process::{self, Waiting},
 };
+use rustix::fs::{FileType, Mode};
 
 use super::{MonitorConfig, MonitorKind, Overlay, RuntimeChoice, external::External, stdio::Streams};
 use crate::{
@@ -123,6 +124,7 @@ fn own_container(
     if let Some(process) = spec.process.as_mut() {
         process.oom_score_adj = process.oom_score_adj.or(Some(0));
     }
+    open_to_shifted_users(&spec, &stdio)?;
     let hooks = spec.hooks.clone();
     store.reserve(&config.id)?;
     let choices = Choices {
@@ -148,6 +150,7 @@ fn own_exec(config: &MonitorConfig, store: &Store, container: &str, process: &Pa
     process.oom_score_adj = process.oom_score_adj.or(Some(0));
     let record = store.load(container)?;
     let spec = store.config(&record)?;
+    open_to_shifted_users(&spec, &stdio)?;
     let mut entered = exec::enter(exec::Request {
         record: &record,
         spec: &spec,
@@ -160,6 +163,20 @@ fn own_exec(config: &MonitorConfig, store: &Store, container: &str, process: &Pa
     })?;
     let terminal = entered.terminal.take();
     Ok((Subject::Exec(Box::new(entered)), terminal))
+}
+
+/// Programs open their streams again as /dev/stdout. A user namespace can't take the pipes over, because it lacks their
+/// owner. They have no path, so nobody else reaches them.
+fn open_to_shifted_users(spec: &Spec, stdio: &Stdio) -> Result<()> {
+    let is_shifted = spec.linux.as_ref().is_some_and(|linux| !linux.uid_mappings.is_empty());
+    let (true, Stdio::Given(streams)) = (is_shifted, stdio) else { return Ok(()) };
+    let words = || "open the pipes to the container's users".to_owned();
+    for stream in streams {
+        if FileType::from_raw_mode(rustix::fs::fstat(stream).act(words)?.st_mode) == FileType::Fifo {
+            rustix::fs::fchmod(stream, Mode::from_raw_mode(0o666)).act(words)?;
+        }
+    }
+    Ok(())
 }
 
 fn external_container(
@@ -191,9 +208,7 @@ fn mount_at(bundle: &Path, overlay: &Overlay) -> Result<PathBuf> {
     let spec = Spec::load(bundle)?;
     let path = crate::plan::rootfs_path(bundle, &spec)?;
     let words = || format!("mount root file system to {}", path.display());
-    let tree =
-        Detached::overlay(&overlay.lower, Some((&overlay.upper, &overlay.work)), overlay.volatile, false)
-            .act(words)?;
+    let tree = crate::plan::mount_overlay(overlay, &spec)?;
     std::fs::create_dir_all(&path).act(words)?;
     let flags = rustix::fs::OFlags::PATH | rustix::fs::OFlags::DIRECTORY | rustix::fs::OFlags::CLOEXEC;
     let place = rustix::fs::open(&path, flags, rustix::fs::Mode::empty()).act(words)?;

@@ -7,8 +7,9 @@ use std::{
 };
 
 use gantry_linux::{
-    mount::{Depth, Detached, MountError},
+    mount::{Depth, Detached, MountError, OverlayOptions},
     namespace::Namespaces,
+    userns::Shift,
 };
 use rustix::fs::{FileType, Mode, OFlags};
 
@@ -76,7 +77,11 @@ pub fn root_source(
     namespaces: &NamespacePlan,
 ) -> Result<RootSource> {
     if let Some(overlay) = overlay {
-        return Ok(RootSource::Overlay(overlay));
+        // The first process of a user namespace may neither reach the layers nor map their ids.
+        return match namespaces.has_user() {
+            true => mount_overlay(&overlay, spec).map(RootSource::Tree),
+            false => Ok(RootSource::Overlay(overlay)),
+        };
     }
     let path = rootfs_path(bundle, spec)?;
     let words = || format!("open root file system {}", path.display());
@@ -97,6 +102,18 @@ pub fn root_source(
         }
         Err(error) => Err(error).act(words),
     }
+}
+
+/// Mounts the layers of a container, with its label, and with the owners that its id maps give them.
+pub fn mount_overlay(overlay: &Overlay, spec: &Spec) -> Result<Detached> {
+    let linux = spec.linux.as_ref();
+    let label = linux.and_then(super::mount_label);
+    let mapped = linux.filter(|linux| !linux.uid_mappings.is_empty());
+    let maps = mapped.map(|linux| IdMaps::of("linux", &linux.uid_mappings, &linux.gid_mappings)).transpose()?;
+    let shift = maps.map(|IdMaps { uids, gids }| Shift { uids, gids });
+    let options = OverlayOptions { volatile: overlay.volatile, label: label.as_deref(), shift: shift.as_ref() };
+    Detached::overlay_with(&overlay.lower, Some((&overlay.upper, &overlay.work)), options)
+        .act(|| format!("mount root file system over {}", overlay.upper.display()))
 }
 
 fn check_folder(path: &Path, kind: FileType) -> Result<()> {

@@ -1,0 +1,86 @@
+//! Project quotas: a limit for everything in some folders, on ext4 and XFS (quotactl(2), ioctl_xfs_fsgetxattr(2)).
+
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd};
+
+/// struct fsxattr of linux/fs.h.
+#[repr(C)]
+#[derive(Default)]
+struct Attributes {
+    flags: u32,
+    extents: [u32; 2],
+    project: u32,
+    rest: [u32; 3],
+}
+
+/// FS_IOC_FSGETXATTR, FS_IOC_FSSETXATTR and FS_XFLAG_PROJINHERIT of linux/fs.h.
+const GET_ATTRIBUTES: libc::Ioctl = 0x801c_581f;
+const SET_ATTRIBUTES: libc::Ioctl = 0x401c_5820;
+const INHERIT: u32 = 0x200;
+/// Q_XGETQSTAT and FS_QUOTA_PDQ_ENFD of linux/dqblk_xfs.h.
+const GET_STATE: libc::c_int = 0x5805;
+const ENFORCED: u16 = 1 << 5;
+/// PRJQUOTA and QIF_DQBLKSIZE of linux/quota.h.
+const PROJECTS: u32 = 2;
+const BLOCK: u64 = 1024;
+
+/// Calls quotactl_fd(2).
+///
+/// # Safety
+///
+/// `data` must be at least as large as what the command reads or writes, and any bytes must be valid for it.
+unsafe fn control<T>(file: BorrowedFd<'_>, command: libc::c_int, project: u32, data: &mut T) -> io::Result<()> {
+    let command = command.cast_unsigned() << 8 | PROJECTS;
+    // SAFETY: the descriptor is open during the borrow, and the caller vouches for the data.
+    let result = unsafe {
+        libc::syscall(libc::SYS_quotactl_fd, file.as_raw_fd(), command, project, std::ptr::from_mut(data))
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Whether the file system of a file enforces the limits of projects.
+pub fn is_enforced(file: BorrowedFd<'_>) -> bool {
+    let mut state = [0u16; 64];
+    // SAFETY: struct fs_quota_stat has 80 bytes. Its flags follow a byte and its padding.
+    unsafe { control(file, GET_STATE, 0, &mut state) }.is_ok() && state[1] & ENFORCED != 0
+}
+
+fn no_quota() -> libc::dqblk {
+    // SAFETY: dqblk has only numbers.
+    unsafe { std::mem::zeroed() }
+}
+
+/// Whether any file on the file system of this one belongs to a project.
+pub fn is_used(file: BorrowedFd<'_>, project: u32) -> io::Result<bool> {
+    let mut quota = no_quota();
+    // SAFETY: the command writes a dqblk.
+    match unsafe { control(file, libc::Q_GETQUOTA, project, &mut quota) } {
+        // XFS has no record of a project that nobody has used.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        other => other.map(|()| quota.dqb_curinodes > 0),
+    }
+}
+
+/// Limits the bytes of a project on the file system of a file.
+pub fn limit(file: BorrowedFd<'_>, project: u32, bytes: u64) -> io::Result<()> {
+    let mut quota = no_quota();
+    quota.dqb_bhardlimit = bytes.div_ceil(BLOCK);
+    quota.dqb_bsoftlimit = quota.dqb_bhardlimit;
+    quota.dqb_valid = libc::QIF_BLIMITS;
+    // SAFETY: the command reads a dqblk.
+    unsafe { control(file, libc::Q_SETQUOTA, project, &mut quota) }
+}
+
+/// Gives a folder to a project, with all that will be made in it.
+pub fn assign(folder: BorrowedFd<'_>, project: u32) -> io::Result<()> {
+    let call = |request, attributes: &mut Attributes| {
+        // SAFETY: both requests take a struct fsxattr, which lives through the call.
+        let result = unsafe { libc::ioctl(folder.as_raw_fd(), request, std::ptr::from_mut(attributes)) };
+        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    };
+    let mut attributes = Attributes::default();
+    call(GET_ATTRIBUTES, &mut attributes)?;
+    attributes.flags |= INHERIT;
+    attributes.project = project;
+    call(SET_ATTRIBUTES, &mut attributes)
+}
