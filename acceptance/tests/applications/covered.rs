@@ -154,7 +154,7 @@ const COVERED: &[(&str, &str, &str)] = &[
         "devices devices.capabilities devices.count devices.device_ids devices.driver devices.options",
     ),
     (
-        "nodes offer no generic resources, which is told before anything starts",
+        "generic resources that no node offers are told before anything starts",
         "services.deploy.resources.reservations",
         "generic_resources generic_resources.discrete_resource_spec generic_resources.discrete_resource_spec.kind \
          generic_resources.discrete_resource_spec.value",

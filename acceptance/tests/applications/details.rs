@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 pub const CASES: &[Case<Bench>] = &[
     ("control groups and disks have their limits", groups),
     ("a program may have real time where the kernel gives it", real_time),
-    ("nodes offer no generic resources, which is told before anything starts", generic),
+    ("generic resources that no node offers are told before anything starts", generic),
     ("an image is pulled again when it is old", refreshed),
     ("what the storage can't do is refused", storage),
     ("devices that are mapped have a place and permissions", devices),
@@ -115,7 +115,7 @@ fn generic(bench: &Bench) {
         &[],
     );
     let told =
-        "compose.yaml:4:41: services.a.deploy.resources.reservations.generic_resources: nodes offer none";
+        "compose.yaml:4:41: services.a.deploy.resources.reservations.generic_resources: no node offers";
     assert!(answer.code != 0 && answer.err.contains(told), "{}", answer.err);
     assert_eq!(bench.nodes.docker(1).ok("ps -aq"), "");
 }

@@ -14,6 +14,10 @@ pub fn view(task: &Task, networks: &[Network]) -> serde_json::Result<Value> {
     if task.job_iteration.is_some() && task.slot > 0 {
         shown["Slot"] = json!(task.slot - 1);
     }
+    // The API's document has the first name, and Docker's daemon and client have this one.
+    if !task.assigned_generic_resources.is_empty() {
+        shown["GenericResources"] = shown["AssignedGenericResources"].clone();
+    }
     for (index, attachment) in task.networks_attachments.iter().enumerate() {
         let known = networks.iter().find(|network| network.id == attachment.network_id);
         shown["NetworksAttachments"][index]["Network"] = match known {

@@ -7,9 +7,8 @@ use clap::CommandFactory;
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// Flags without a meaning on Linux, or for features that this version lacks: cluster volumes, checkpoints,
-/// generic resources.
-const WITHOUT: [(&str, &str); 27] = [
+/// Flags without a meaning on Linux, or for features that this version lacks: cluster volumes, checkpoints.
+const WITHOUT: [(&str, &str); 24] = [
     ("", "cpu-count"),
     ("", "cpu-percent"),
     ("", "io-maxbandwidth"),
@@ -17,9 +16,6 @@ const WITHOUT: [(&str, &str); 27] = [
     ("", "kernel-memory"),
     ("", "credential-spec"),
     ("", "credential-spec-add"),
-    ("", "generic-resource"),
-    ("", "generic-resource-add"),
-    ("", "generic-resource-rm"),
     ("", "external-ca"),
     ("", "tree"),
     ("", "use-api-socket"),

@@ -126,6 +126,8 @@ pub struct Facts {
     pub key: String,
     /// The devices of each node that vendors describe, by their whole names.
     pub devices: Vec<Vec<String>>,
+    /// The kinds of generic resources that nodes offer.
+    pub resource_kinds: BTreeSet<String>,
     /// Whether tasks may run on other nodes than this one.
     pub has_other_nodes: bool,
 }

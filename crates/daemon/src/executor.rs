@@ -12,6 +12,7 @@ mod describe;
 mod figure;
 mod files;
 mod functions;
+pub(crate) mod generic;
 mod hooks;
 mod listening;
 mod resident;

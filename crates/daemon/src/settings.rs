@@ -7,6 +7,7 @@ mod dockerd;
 mod file;
 mod flags;
 mod front;
+mod isolation;
 mod logging;
 mod own_registry;
 mod reach;
@@ -15,6 +16,7 @@ pub use collection::{Also, Collection};
 pub use defaults::Defaults;
 pub use flags::USAGE;
 pub use front::FrontSettings;
+pub use isolation::Isolation;
 pub use own_registry::{OwnRegistry, TokenIssuer};
 pub use reach::Reach;
 
@@ -261,6 +263,8 @@ pub struct Settings {
     pub collection: Collection,
     /// More defaults for containers and networks.
     pub defaults: Defaults,
+    /// What tasks can reserve, and what keeps containers apart.
+    pub isolation: Isolation,
     /// Group that may use the unix socket, by name or number; `None`: `docker`, if that group exists.
     pub group: Option<String>,
     /// Settings without effect, and why.
@@ -320,6 +324,7 @@ impl Default for Settings {
             collection: Collection::default(),
             default_ulimits: Vec::new(),
             defaults: Defaults::default(),
+            isolation: Isolation::default(),
             group: None,
             warnings: Vec::new(),
             nft_table: None,
@@ -476,6 +481,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         "panel-htpasswd" => settings.panel.htpasswd = Some(value.into()),
         _ if settings.reach.apply(name, value)? => {}
         _ if settings.defaults.apply(name, value)? => {}
+        _ if settings.isolation.apply(name, value)? => {}
         _ if settings.collection.apply(name, value)? => {}
         _ if settings.front.apply(name, value)? => {}
         _ if settings.own_registry.apply(name.strip_prefix("registry-").unwrap_or(""), value)? => {}
@@ -778,7 +784,7 @@ mod tests {
         .unwrap();
         assert_eq!(
             (settings.group.as_deref(), settings.warnings.len()),
-            (Some("root"), 7),
+            (Some("root"), 6),
             "{:?}",
             settings.warnings
         );

@@ -5,8 +5,13 @@
 //! them again when devices come and go.
 
 mod edits;
+#[cfg(test)]
+mod tests;
+pub(crate) mod watch;
 
-use crate::error::{Result, parameter};
+use crate::claims::{self, Claim};
+use crate::error::{Error, Result, parameter};
+use crate::view::DeviceView;
 use edits::Edits;
 use gantry_model::container::DeviceRequest;
 use gantry_runtime::oci;
@@ -46,6 +51,16 @@ struct Place {
     is_double: bool,
 }
 
+impl Place {
+    fn edits(&self) -> &Edits {
+        &self.file.devices[self.index].container_edits
+    }
+
+    fn device(&self, name: &str) -> claims::Device {
+        claims::Device { name: name.to_owned(), nodes: self.edits().nodes() }
+    }
+}
+
 /// All devices that files describe.
 pub(crate) struct Devices {
     places: BTreeMap<String, Place>,
@@ -77,17 +92,46 @@ impl Devices {
         }
     }
 
-    /// The whole names of the devices, in order.
-    pub fn names(&self) -> Vec<String> {
-        self.places.iter().filter(|(_, place)| !place.is_double).map(|(name, _)| name.clone()).collect()
+    /// The devices that one file describes, in the order of their names.
+    fn described(&self) -> impl Iterator<Item = (claims::Device, &Place)> {
+        let single = self.places.iter().filter(|(_, place)| !place.is_double);
+        single.map(|(name, place)| (place.device(name), place))
     }
 
-    /// Changes a container's configuration so that it has the requested devices.
-    pub fn give(&self, requests: &[DeviceRequest], spec: &mut oci::Spec) -> Result<()> {
-        let there = self.names();
+    /// Those of them whose nodes are there.
+    fn present(&self) -> impl Iterator<Item = claims::Device> {
+        self.described().filter(|(_, place)| place.edits().missing().is_none()).map(|(device, _)| device)
+    }
+
+    /// The whole names of the devices that are there, in order.
+    pub fn names(&self) -> Vec<String> {
+        self.present().map(|device| device.name).collect()
+    }
+
+    /// Each device once, with all its names.
+    pub fn views(&self, claims: &[Claim]) -> Vec<DeviceView> {
+        let mut all: Vec<(claims::Device, DeviceView)> = Vec::new();
+        for (device, place) in self.described().filter(|(device, _)| !device.name.ends_with("=all")) {
+            let is_same = |other: &claims::Device| !other.nodes.is_empty() && other.nodes == device.nodes;
+            if let Some((_, view)) = all.iter_mut().find(|(other, _)| is_same(other)) {
+                view.names.push(device.name);
+                // Numbers move up when a device goes. A serial number stays, and is longer.
+                view.names.sort_by_key(|name| std::cmp::Reverse(name.len()));
+                continue;
+            }
+            let is_shared = claims.iter().flat_map(|claim| &claim.shared).any(|used| used.overlaps(&device));
+            let is_free = !is_shared && place.edits().missing().is_none();
+            let view = DeviceView { names: vec![device.name.clone()], is_free };
+            all.push((device, view));
+        }
+        all.into_iter().map(|(_, view)| view).collect()
+    }
+
+    /// Changes a container's configuration so that it has these devices.
+    pub fn give(&self, names: &[String], spec: &mut oci::Spec) -> Result<()> {
         let mut done: Vec<*const File> = Vec::new();
-        for name in self.choose(requests, &there)? {
-            let Some(place) = self.places.get(&name) else { continue };
+        for name in names {
+            let Some(place) = self.places.get(name) else { continue };
             let edit = |edits: &Edits, spec: &mut oci::Spec| {
                 edits.apply(spec).map_err(|why| parameter(format!("add the device {name}: {why}")))
             };
@@ -95,26 +139,55 @@ impl Devices {
                 done.push(Rc::as_ptr(&place.file));
                 edit(&place.file.container_edits, spec)?;
             }
-            edit(&place.file.devices[place.index].container_edits, spec)?;
+            edit(place.edits(), spec)?;
         }
         Ok(())
     }
 
-    /// Refuses requests that no device of this host meets.
-    pub fn check(&self, requests: &[DeviceRequest]) -> Result<()> {
-        self.choose(requests, &self.names()).map(drop)
-    }
-
-    fn choose(&self, requests: &[DeviceRequest], there: &[String]) -> Result<Vec<String>> {
-        let mut chosen = Vec::new();
+    /// The devices that meet requests, without those that others have reserved.
+    pub fn choose(&self, requests: &[DeviceRequest], others: &[&Claim]) -> Result<Vec<claims::Device>> {
+        let reserved = || others.iter().flat_map(|claim| claim.reserved.iter().map(move |held| (claim, held)));
+        let there: Vec<claims::Device> =
+            self.present().filter(|device| !reserved().any(|(_, held)| held.overlaps(device))).collect();
+        let names: Vec<String> = there.iter().map(|device| device.name.clone()).collect();
+        let mut chosen: Vec<claims::Device> = Vec::new();
         for request in requests {
-            let names = request.choose(there).map_err(|why| {
-                let faults = self.faults.iter().map(|fault| format!("; {fault}")).collect::<String>();
-                parameter(format!("{why}{faults}"))
+            let found = request.choose(&names).map_err(|why| {
+                // If it would be met without the others, they are the reason.
+                if request.choose(&self.names()).is_err() {
+                    return self.refusal(&why);
+                }
+                let held = reserved().map(|(claim, held)| format!("{} has {}", claim.holder, held.name));
+                let held = held.collect::<Vec<_>>().join(", ");
+                Error::Conflict(format!("the requested devices are reserved: {held}"))
             })?;
-            chosen.extend(names.into_iter().filter(|name| !chosen.contains(name)).collect::<Vec<_>>());
+            for device in found.iter().filter_map(|name| there.iter().find(|device| device.name == *name)) {
+                chosen.extend((!chosen.contains(device)).then(|| device.clone()));
+            }
         }
         Ok(chosen)
+    }
+
+    /// The devices of these names, if no other container has them.
+    pub fn reserve(&self, names: &[String], others: &[&Claim]) -> Result<Vec<claims::Device>> {
+        let requests: Vec<DeviceRequest> = names.iter().map(|name| DeviceRequest::named(name)).collect();
+        let devices = self.choose(&requests, others)?;
+        for device in &devices {
+            if let Some(other) = others.iter().find(|other| other.shared.iter().any(|d| d.overlaps(device))) {
+                let (name, holder) = (&device.name, &other.holder);
+                return Err(Error::Conflict(format!("reserve the device {name}: {holder} uses it")));
+            }
+        }
+        Ok(devices)
+    }
+
+    /// The error for a request that nothing meets, with all that may be its cause.
+    fn refusal(&self, why: &str) -> Error {
+        let gone = self.described().filter_map(|(device, place)| {
+            Some(format!("{} is described, but {} is gone", device.name, place.edits().missing()?))
+        });
+        let causes: String = gone.chain(self.faults.iter().cloned()).map(|cause| format!("; {cause}")).collect();
+        parameter(format!("{why}{causes}"))
     }
 }
 
@@ -134,75 +207,5 @@ fn read(path: &Path) -> std::result::Result<File, String> {
     match file.kind.split_once('/') {
         Some((vendor, class)) if !vendor.is_empty() && !class.is_empty() => Ok(file),
         _ => Err(format!("the kind {:?} is not of the form vendor.com/class", file.kind)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// What `nvidia-ctk cdi generate` writes, made shorter, with devices that every machine has.
-    const GPU: &str = r#"
-cdiVersion: 0.5.0
-kind: nvidia.com/gpu
-containerEdits:
-  env: [NVIDIA_VISIBLE_DEVICES=void]
-  deviceNodes: [{path: /dev/nvidiactl, hostPath: /dev/null}]
-  hooks: [{hookName: createContainer, path: /usr/bin/nvidia-ctk, args: [nvidia-ctk, hook, update-ldcache]}]
-  mounts: [{hostPath: /usr/lib/libcuda.so.1, containerPath: /usr/lib/libcuda.so.1, options: [ro, nosuid, nodev, bind]}]
-devices:
-- {name: "0", containerEdits: {deviceNodes: [{path: /dev/zero}]}}
-- {name: "1", containerEdits: {deviceNodes: [{path: /dev/full, permissions: r}], additionalGIDs: [44]}}
-"#;
-
-    fn folders(files: &[(&str, &str)]) -> (tempfile::TempDir, Vec<PathBuf>) {
-        let folder = tempfile::tempdir().unwrap();
-        let folders = ["etc", "run"].map(|name| folder.path().join(name));
-        folders.iter().for_each(|path| std::fs::create_dir(path).unwrap());
-        files.iter().for_each(|(path, text)| std::fs::write(folder.path().join(path), text).unwrap());
-        (folder, folders.to_vec())
-    }
-
-    #[test]
-    fn a_container_gets_what_the_file_says() {
-        let (_folder, folders) = folders(&[("etc/nvidia.yaml", GPU)]);
-        let devices = Devices::read(&folders);
-        let mut spec = oci::Spec { process: Some(oci::Process::default()), ..oci::Spec::default() };
-        let named = |name: &str| DeviceRequest::named(&format!("nvidia.com/gpu={name}"));
-        devices.give(&[named("0"), named("1"), named("0")], &mut spec).unwrap();
-        let linux = spec.linux.unwrap();
-        let paths: Vec<&str> = linux.devices.iter().map(|device| device.path.as_str()).collect();
-        assert_eq!(paths, ["/dev/nvidiactl", "/dev/zero", "/dev/full"]);
-        assert_eq!((linux.devices[0].major, linux.devices[0].minor), (Some(1), Some(3)));
-        let access: Vec<_> =
-            linux.resources.unwrap().devices.iter().map(|rule| rule.access.clone()).collect();
-        assert_eq!(access, ["rwm", "rwm", "r"].map(|access| Some(access.to_owned())));
-        let process = spec.process.unwrap();
-        assert_eq!((process.env.len(), process.user.additional_gids), (1, vec![44]));
-        assert_eq!(spec.hooks.unwrap().create_container[0].args.len(), 3);
-        assert_eq!(spec.mounts[0].destination, "/usr/lib/libcuda.so.1");
-    }
-
-    #[test]
-    fn later_folders_go_first_and_broken_files_are_named() {
-        let json = r#"{"cdiVersion":"0.3.0","kind":"a.org/x","devices":[{"name":"0","containerEdits":{"env":["FROM=run"]}}]}"#;
-        let twice = json.replace("FROM=run", "FROM=etc");
-        let files = [
-            ("etc/a.json", &*twice),
-            ("etc/b.json", &twice),
-            ("run/a.json", json),
-            ("run/c.yaml", "kind: ["),
-        ];
-        let (_folder, folders) = folders(&files);
-        let mut spec = oci::Spec { process: Some(oci::Process::default()), ..oci::Spec::default() };
-        let devices = Devices::read(&folders);
-        devices.give(&[DeviceRequest::named("a.org/x=0")], &mut spec).unwrap();
-        assert_eq!(spec.process.unwrap().env, ["FROM=run"]);
-        let why = devices.check(&[DeviceRequest::named("a.org/x=1")]).unwrap_err().to_string();
-        assert!(
-            why.contains("no file describes the device a.org/x=1") && why.contains("run/c.yaml"),
-            "{why}"
-        );
-        assert!(Devices::read(&folders[..1]).names().is_empty(), "two files of a folder describe it");
     }
 }

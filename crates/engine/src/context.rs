@@ -1,6 +1,7 @@
 //! The context that every part of the engine needs: configuration, folders, image store, database, events,
 //! and the signal to stop.
 
+use crate::claims::Claims;
 use crate::config::{EngineConfig, OWN_RUNTIMES, RuntimeEntry, RuntimeKind};
 use crate::error::{Error, Result, io};
 use crate::events::{Event, EventLog};
@@ -24,6 +25,7 @@ pub(crate) struct Context {
     pub events: EventLog,
     /// The starts of containers.
     pub starts: Turns,
+    pub claims: Claims,
     /// Ends the engine's background work.
     pub closing: CancellationToken,
     pub trash: Trash,
@@ -93,6 +95,7 @@ impl Context {
             records,
             events: EventLog::default(),
             starts: Turns::default(),
+            claims: Claims::default(),
             closing: CancellationToken::new(),
             trash,
             _monitor: monitor,

@@ -11,6 +11,7 @@ use crate::plugins::ManagedPlugins;
 use crate::processes::Processes;
 use crate::request::{DiskUsage, Filters, Flow};
 use crate::sandboxes::Sandboxes;
+use crate::view::DeviceView;
 use crate::volumes::Volumes;
 use futures_util::StreamExt;
 use gantry_images::Store;
@@ -66,6 +67,7 @@ impl Engine {
         volumes.find(&kept.unreadable).await?;
         containers.reopen(kept.containers, kept.unreadable).await?;
         processes.pack_logs();
+        crate::cdi::watch::begin(Arc::clone(&context));
         let paying = context.config.plugins.debts().begin_paying();
         tokio::spawn(context.closing.clone().run_until_cancelled_owned(paying));
         Ok(Engine { containers, processes, volumes, plugins, sandboxes, context })
@@ -92,6 +94,11 @@ impl Engine {
     /// The devices that vendors' files describe, by their whole names: `nvidia.com/gpu=0`.
     pub fn device_names(&self) -> Vec<String> {
         Devices::read(&self.config().device_folders).names()
+    }
+
+    /// The same devices, each once, also those that have vanished.
+    pub fn devices(&self) -> Vec<DeviceView> {
+        Devices::read(&self.config().device_folders).views(&self.context.claims.all())
     }
 
     /// What needs the plug-in with this full name, each as `volume data`.

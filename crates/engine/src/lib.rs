@@ -14,15 +14,16 @@
 //! | `sandboxes` | network namespaces, and the source of attachments to networks of the cluster |
 //! | `directory`, `links` | all containers by id and name, and their links |
 //! | `container`, `run`, `monitor` | one container in memory, its process, the monitor's socket |
-//! | `context`, `record`, `folders` | what all parts share: configuration, database, folders |
+//! | `context`, `record`, `claims`, `folders` | what all parts share: configuration, database, who has which device, folders |
 //! | `spec`, `rootfs`, `devices`, `log_driver`, `filter`, `signal` | how a specification is applied |
 //! | `request`, `view`, `stats`, `events`, `config`, `error` | requests and answers |
 //!
 //! Tasks: each running container and exec has one that waits for its end, and so has each health check and
-//! each pending restart. One compresses logs, and a thread commits records. All of them end when [`Engine::close`] is called, but the
+//! each pending restart. One compresses logs, one looks for devices, and a thread commits records. All of them end when [`Engine::close`] is called, but the
 //! containers keep running.
 
 mod cdi;
+mod claims;
 pub mod config;
 mod container;
 mod containers;

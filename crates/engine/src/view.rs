@@ -53,6 +53,15 @@ pub struct ContainerView {
     pub upper: PathBuf,
 }
 
+/// A device that a vendor's file describes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeviceView {
+    /// Its whole names, the most lasting one first. There is at least one.
+    pub names: Vec<String>,
+    /// Whether it is there, and no container uses it without a reservation.
+    pub is_free: bool,
+}
+
 /// A container's state at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

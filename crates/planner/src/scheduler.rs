@@ -9,6 +9,7 @@
 
 mod field;
 mod filter;
+mod generic;
 mod order;
 mod preempt;
 mod spread;
@@ -181,6 +182,24 @@ fn wait(draft: &mut Draft<'_>, task: Handle, waiting: Waiting<'_>, attachments: 
     draft.put_task(task);
 }
 
+/// Gives a task its node, and its share of the node's generic resources.
+fn assign(
+    draft: &mut Draft<'_>,
+    handle: Handle,
+    node: &Node,
+    needs: &Requirements,
+    attachments: Vec<NetworkAttachment>,
+) {
+    if !needs.generic.is_empty()
+        && let Some(share) = generic::share(&needs.generic, Seen::new(&draft.state, node))
+        && let Some(task) = draft.state.tasks.at(handle)
+    {
+        let task = Task { assigned_generic_resources: share, ..Task::clone(task) };
+        draft.put_task(task);
+    }
+    draft.place(handle, &node.id, attachments, ASSIGNED);
+}
+
 /// Places tasks that can each run on one node only: those of a global service, or an attachment.
 fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, tasks: Vec<Handle>) {
     let Some(first) = tasks.first().and_then(|first| draft.state.tasks.at(*first)).cloned() else { return };
@@ -196,10 +215,11 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, ta
         if let Some(filter) = failed.filter(|_| !service.is_empty()) {
             let mut failures = Failures::default();
             failures.count(filter);
-            wait(draft, handle, Waiting::for_node(&failures.explain()), attachments);
+            let why = failures.explain() + &generic::explain(&draft.state, &needs.generic, &[seen]);
+            wait(draft, handle, Waiting::for_node(&why), attachments);
             continue;
         }
-        draft.place(handle, &node.id, attachments, ASSIGNED);
+        assign(draft, handle, &node, &needs, attachments);
         if let Some(place) = field.place_of(&node.id) {
             let before = field.spare[place].active;
             field.take(place, &needs);
@@ -228,7 +248,7 @@ fn place_free(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, mut
         if let (Some(home), Some(picker)) = (home, &mut picker)
             && picker.allows(draft, field, home)
         {
-            draft.place(handle, &field.nodes[home].id, attachments, ASSIGNED);
+            assign(draft, handle, &field.nodes[home], &needs, attachments);
             picker.placed_apart(draft, field, home);
             continue;
         }
@@ -238,7 +258,7 @@ fn place_free(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, mut
         };
         match (choice, &mut picker) {
             (Some(place), Some(picker)) => {
-                draft.place(handle, &field.nodes[place].id, attachments, ASSIGNED);
+                assign(draft, handle, &field.nodes[place], &needs, attachments);
                 picker.placed(field, place);
             }
             _ => {
@@ -283,12 +303,13 @@ fn in_order(draft: &Draft<'_>, tasks: &mut [Handle]) {
 
 /// Why no node is left: how many nodes each filter rejected.
 fn explain(draft: &Draft<'_>, needs: &Requirements) -> String {
-    let mut failures = Failures::default();
+    let (mut failures, mut full) = (Failures::default(), Vec::new());
     for node in draft.state.nodes().iter() {
         let seen = Seen::new(&draft.state, node);
         if let Some(filter) = Filter::ALL.into_iter().find(|filter| !filter.passes(needs, seen)) {
             failures.count(filter);
+            full.extend((filter == Filter::Resources && !needs.generic.is_empty()).then_some(seen));
         }
     }
-    failures.explain()
+    failures.explain() + &generic::explain(&draft.state, &needs.generic, &full)
 }

@@ -276,6 +276,7 @@ impl Listed for Task {
             running_at: _,
             ended_at: _,
             // These are there from the beginning, and stay.
+            assigned_generic_resources: _,
             trace: _,
             work: _,
         } = self;

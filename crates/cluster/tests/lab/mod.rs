@@ -83,7 +83,11 @@ impl Executor for PretendExecutor {
         NodeDescription {
             hostname: self.hostname.clone(),
             platform: NodePlatform { architecture: "x86_64".into(), os: "linux".into() },
-            resources: NodeResources { nano_cpus: 4_000_000_000, memory_bytes: 8 << 30, ..NodeResources::default() },
+            resources: NodeResources {
+                nano_cpus: 4_000_000_000,
+                memory_bytes: 8 << 30,
+                ..NodeResources::default()
+            },
             ..NodeDescription::default()
         }
     }

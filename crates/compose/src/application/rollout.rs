@@ -66,7 +66,7 @@ fn mode(subject: &Subject<'_>, deploy: &Deploy, notes: &mut Notes) -> ServiceMod
 }
 
 /// Whether two containers of the service may run at the same time. Two databases must not write to one folder, and a
-/// port of one host or a fixed address has one owner.
+/// port of one host, a fixed address or a reserved GPU has one owner.
 fn may_overlap(subject: &Subject<'_>) -> bool {
     let service = subject.service;
     let writes = service
@@ -80,7 +80,9 @@ fn may_overlap(subject: &Subject<'_>) -> bool {
         .values()
         .flatten()
         .any(|attachment| !attachment.ipv4_address.is_empty() || !attachment.ipv6_address.is_empty());
-    !writes && !wished && !takes_port && !has_address && service.network_mode.is_none()
+    let reserved = service.deploy.as_ref().and_then(|deploy| deploy.resources.reservations.as_ref());
+    let reserves = reserved.is_some_and(|reserved| !reserved.generic_resources.is_empty());
+    !reserves && !writes && !wished && !takes_port && !has_address && service.network_mode.is_none()
 }
 
 /// Without an order, the new container starts first wherever two may run at once. Without an action, the old version
@@ -156,8 +158,9 @@ fn amounts(resource: &Resource) -> TaskResources {
 /// `deploy.resources` goes before the keys of single containers.
 fn resources(subject: &Subject<'_>, deploy: &Deploy, notes: &mut Notes) -> ResourceRequirements {
     let reserved = deploy.resources.reservations.as_ref();
-    if reserved.is_some_and(|reserved| !reserved.generic_resources.is_empty()) {
-        let why = "nodes offer none. `devices` reserves what vendors describe";
+    let wished = reserved.map(amounts).unwrap_or_default().generic_resources;
+    if let Some(absent) = wished.iter().find(|one| !subject.facts.resource_kinds.contains(one.kind())) {
+        let why = format!("no node offers {:?}. See `gantry daemon --node-generic-resource`", absent.kind());
         notes.refuse(subject.path("deploy.resources.reservations.generic_resources"), why);
     }
     let service = subject.service;

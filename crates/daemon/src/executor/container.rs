@@ -218,7 +218,7 @@ fn program(context: &TaskContext, spec: &ContainerSpec, values: &TaskValues) -> 
             .env
             .iter()
             .map(|text| values.expand(text))
-            .chain(of_run.map(Ok))
+            .chain(of_run.chain(super::generic::environment(&context.task.assigned_generic_resources)).map(Ok))
             .collect::<Result<_, _>>()?,
         entrypoint: some(&spec.command),
         cmd: some(&spec.args),

@@ -393,7 +393,12 @@ impl Controller {
     fn request(&self) -> Result<CreateRequest, TaskError> {
         let company = |service: &str| company(&self.engine, service, self.context.task.slot);
         let request = container::request(&self.context, self.engine.config().api_socket.as_deref(), company);
-        request.map_err(|error| TaskError::of(&error))
+        let mut request = request.map_err(|error| TaskError::of(&error))?;
+        let share = &self.context.task.assigned_generic_resources;
+        if !share.is_empty() {
+            request.spec.reserved_devices = super::generic::devices(share, &self.engine.devices());
+        }
+        Ok(request)
     }
 
     /// Makes the container with all that it needs.

@@ -5,6 +5,7 @@ use gantry_engine::Engine;
 use gantry_model::node::{
     EngineDescription, EnginePlugin, NodeDescription, NodePlatform, NodeResources, TlsInfo,
 };
+use gantry_model::service::GenericResource;
 use gantry_plugin::Kind;
 use std::collections::BTreeMap;
 
@@ -17,6 +18,8 @@ pub struct Description {
     pub host: Host,
     /// Labels of the daemon, `key=value`.
     pub labels: Vec<String>,
+    /// The generic resources that the settings name.
+    pub resources: Vec<GenericResource>,
 }
 
 impl Description {
@@ -41,6 +44,7 @@ impl Description {
             resources: NodeResources {
                 nano_cpus: cpus.saturating_mul(1_000_000_000),
                 memory_bytes: i64::try_from(self.host.memory).unwrap_or(i64::MAX),
+                generic_resources: super::generic::offers(&self.resources, &engine.devices()),
             },
             engine: EngineDescription {
                 engine_version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -8,7 +8,9 @@ use axum::extract::Path;
 use axum::routing::{get, post};
 use gantry_api::filters::Filters;
 use gantry_model::node::{Availability, Node, NodeSpec};
+use gantry_model::task::Task;
 use http::StatusCode;
+use serde_json::json;
 use std::sync::Arc;
 
 /// The endpoints.
@@ -61,7 +63,20 @@ fn shown(mut node: Node) -> Node {
 }
 
 async fn inspect(daemon: Shared, Path(id): Path<String>) -> Reply {
-    stream::json(&shown(daemon.cluster.node(&id).await?))
+    let node = shown(daemon.cluster.node(&id).await?);
+    if node.description.resources.generic_resources.is_empty() {
+        return stream::json(&node);
+    }
+    let tasks = daemon.cluster.tasks().await?;
+    let holds = |task: &&Task| task.node_id == node.id && !task.status.state.is_terminal();
+    let holders = tasks.iter().filter(holds).flat_map(|task| {
+        task.assigned_generic_resources.iter().map(|one| {
+            json!({"Kind": one.kind(), "Value": one.value(), "TaskID": task.id, "Task": task.container_name()})
+        })
+    });
+    let mut shown = json!(node);
+    shown["GantryHolders"] = holders.collect();
+    stream::json(&shown)
 }
 
 async fn update(daemon: Shared, Path(id): Path<String>, call: Call, Json(spec): Json<NodeSpec>) -> Reply {

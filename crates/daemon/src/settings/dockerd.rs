@@ -11,7 +11,7 @@ const THROUGH_BRIDGE: &str = "containers leave the default network through its b
 const RAFT: &str = "elections go by --cluster-heartbeat-ms";
 const REALTIME: &str = "real-time slices are for containers (--cpu-rt-runtime), the parent cgroup has none";
 
-const ROWS: [Row; 42] = [
+const ROWS: &[Row] = &[
     ("allow-direct-routing", &["false"], "containers' own addresses are reached from this machine only"),
     ("allow-nondistributable-artifacts", &["*"], ""),
     ("api-cors-header", &[], "the API sends no CORS headers: put a reverse proxy before it"),
@@ -47,7 +47,6 @@ const ROWS: [Row; 42] = [
     ),
     ("network-control-plane-mtu", &["0", "1500"], "managers speak over TCP, whose packets fit by themselves"),
     ("network-diagnostic-port", &["0"], "there is no such server: `gantry doctor` looks at networks"),
-    ("node-generic-resources", &[], "nodes offer no such resources"),
     ("raw-logs", &["*"], ""),
     ("resolv-conf", &["/etc/resolv.conf"], "containers follow the node's /etc/resolv.conf"),
     ("restart", &["*"], ""),

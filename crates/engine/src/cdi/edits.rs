@@ -3,6 +3,7 @@
 use crate::devices;
 use gantry_runtime::oci;
 use serde::Deserialize;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The changes to a container's configuration.
@@ -14,7 +15,6 @@ pub(super) struct Edits {
     net_devices: Vec<Interface>,
     mounts: Vec<Mount>,
     hooks: Vec<Hook>,
-    #[serde(rename = "additionalGIDs")]
     additional_gids: Vec<u32>,
     intel_rdt: Option<oci::IntelRdt>,
 }
@@ -61,6 +61,16 @@ struct Hook {
 }
 
 impl Edits {
+    /// The paths of its nodes on the host.
+    pub fn nodes(&self) -> BTreeSet<String> {
+        self.device_nodes.iter().map(|node| node.source().to_owned()).collect()
+    }
+
+    /// A node that the host does not have.
+    pub fn missing(&self) -> Option<&str> {
+        self.device_nodes.iter().find(|node| !node.is_there()).map(Node::source)
+    }
+
     /// Changes the configuration, or says what is wrong with the description.
     pub fn apply(&self, spec: &mut oci::Spec) -> Result<(), String> {
         let process = spec.process.get_or_insert_default();
@@ -77,13 +87,7 @@ impl Edits {
         let linux = spec.linux.get_or_insert_default();
         for node in &self.device_nodes {
             let device = node.device(&user)?;
-            linux.resources.get_or_insert_default().devices.push(oci::DeviceRule {
-                allow: true,
-                kind: Some(device.kind.clone()),
-                major: device.major,
-                minor: device.minor,
-                access: Some(if node.permissions.is_empty() { "rwm" } else { &node.permissions }.to_owned()),
-            });
+            linux.resources.get_or_insert_default().devices.extend(node.rule(&device));
             linux.devices.retain(|other| other.path != device.path);
             linux.devices.push(device);
         }
@@ -104,6 +108,10 @@ impl Edits {
                 ..oci::Mount::default()
             });
         }
+        if !self.mounts.is_empty() {
+            // A folder must not hide what was mounted in it.
+            spec.mounts.sort_by_key(|mount| Path::new(&mount.destination).components().count());
+        }
         for hook in &self.hooks {
             hook.add(spec.hooks.get_or_insert_default())?;
         }
@@ -112,9 +120,30 @@ impl Edits {
 }
 
 impl Node {
+    fn source(&self) -> &str {
+        if self.host_path.is_empty() { &self.path } else { &self.host_path }
+    }
+
+    /// With its numbers it needs no node on the host, only a device that the kernel knows.
+    fn is_there(&self) -> bool {
+        let class = if self.r#type == "b" { "block" } else { "char" };
+        let is_known = || Path::new(&format!("/sys/dev/{class}/{}:{}", self.major, self.minor)).exists();
+        Path::new(self.source()).exists() || (!self.r#type.is_empty() && self.major != 0 && is_known())
+    }
+
+    fn rule(&self, device: &oci::Device) -> Option<oci::DeviceRule> {
+        let access = match self.permissions.as_str() {
+            "none" => return None,
+            "" => "rwm",
+            given => given,
+        };
+        let (kind, access) = (Some(device.kind.clone()), Some(access.to_owned()));
+        Some(oci::DeviceRule { allow: true, kind, major: device.major, minor: device.minor, access })
+    }
+
     /// The node for a container whose process has this user.
     fn device(&self, user: &oci::User) -> Result<oci::Device, String> {
-        let source = if self.host_path.is_empty() { &self.path } else { &self.host_path };
+        let source = self.source();
         let mut device = if self.r#type.is_empty() || self.major == 0 {
             devices::device(Path::new(source), &self.path)
                 .ok_or_else(|| format!("{source} is no device node"))?

@@ -230,7 +230,7 @@ impl Containers {
         }
         check_runtime(&spec.runtime, config)?;
         if !spec.resources.device_requests.is_empty() {
-            Devices::read(&config.device_folders).check(&spec.resources.device_requests)?;
+            Devices::read(&config.device_folders).choose(&spec.resources.device_requests, &[])?;
         }
         if spec.log.driver.is_empty() {
             spec.log.driver.clone_from(&config.default_log_driver);

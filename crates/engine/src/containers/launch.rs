@@ -18,6 +18,7 @@ use crate::run::{self, Launched};
 use crate::spec::{self, Surroundings};
 use gantry_model::container::IpcMode;
 use gantry_runtime::monitor::{LogConfig, MonitorConfig, MonitorKind, Overlay, Report};
+use gantry_runtime::oci;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
@@ -53,6 +54,7 @@ impl Containers {
     /// Removes everything that a run has besides its process: network, mounts of volumes and images, shared
     /// memory.
     pub(super) async fn after_run(&self, container: &Arc<Container>) {
+        self.context.claims.release(container.id.as_str());
         self.end_network(container).await;
         let has_mounts = {
             let record = container.record();
@@ -111,10 +113,7 @@ impl Containers {
         let record = container.record().clone();
         let around = self.surroundings(container, &record, network)?;
         let mut spec = spec::build(&record, &around)?;
-        let devices = &record.spec.resources.device_requests;
-        if !devices.is_empty() {
-            Devices::read(&self.context.config.device_folders).give(devices, &mut spec)?;
-        }
+        self.give_devices(&record, &dir, &mut spec)?;
         let config = serde_json::to_vec(&spec).map_err(|source| Error::Document {
             act: format!("write the OCI configuration of {}", container.id.short()),
             source,
@@ -126,6 +125,21 @@ impl Containers {
             forget_volatile(&record.rootfs.work)?;
         }
         Ok(Prepared { dir, monitor, around })
+    }
+
+    /// Claims the devices that vendors describe, and adds them to the configuration.
+    fn give_devices(&self, record: &Record, dir: &Path, spec: &mut oci::Spec) -> Result<()> {
+        let (requests, reserved) = (&record.spec.resources.device_requests, &record.spec.reserved_devices);
+        if requests.is_empty() && reserved.is_empty() {
+            return Ok(());
+        }
+        let devices = Devices::read(&self.context.config.device_folders);
+        let names = self.context.claims.add((record.id.as_str(), &record.name), dir, |own, others| {
+            own.reserved = devices.reserve(reserved, others)?;
+            own.shared = devices.choose(requests, others)?;
+            Ok(own.reserved.iter().chain(&own.shared).map(|device| device.name.clone()).collect::<Vec<_>>())
+        })?;
+        devices.give(&names, spec)
     }
 
     /// The container exists. This records its process, connects waiting clients, and gives the start order.

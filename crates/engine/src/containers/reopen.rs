@@ -40,6 +40,7 @@ impl Containers {
         self.sweep(&known).await?;
         for record in records {
             self.volumes.hold(record.id.as_str(), &record.mounts);
+            self.context.claims.resume(record.id.as_str(), &self.context.run_folder(record.id.as_str()));
             self.directory.insert(Arc::new(Container::new(record)));
         }
         let mut to_start = Vec::new();
@@ -66,6 +67,7 @@ impl Containers {
     async fn settle(&self, container: &Arc<Container>, was: ContainerStatus) {
         let _operation = container.operation.lock().await;
         if was == ContainerStatus::Removing {
+            self.context.claims.release(container.id.as_str());
             let options = RemoveOptions { force: true, volumes: false, link: false };
             // There is no step from "removing" to itself, so the container first becomes an ended one.
             container.record().state.status = ContainerStatus::Exited;
@@ -82,6 +84,7 @@ impl Containers {
             self.directory.save_soon(container);
             return;
         }
+        self.context.claims.release(container.id.as_str());
         match read_exit(&dir) {
             Some(status) if ran || is_news(&container.record(), &status) => {
                 self.note_started(container, &status);

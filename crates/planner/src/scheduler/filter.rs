@@ -1,6 +1,6 @@
 //! Filters: each stands for one reason why a task cannot run on a node.
 
-use super::is_open;
+use super::{generic, is_open};
 use crate::constraint::{Constraints, architecture};
 use crate::index::{NodeLoad, holds_resources, is_live};
 use crate::state::State;
@@ -8,9 +8,12 @@ use gantry_model::container::DeviceRequest;
 use gantry_model::id::ServiceId;
 use gantry_model::node::{Node, NodePlatform};
 use gantry_model::overlay::Transport;
-use gantry_model::service::HostOptions;
+use gantry_model::service::{GenericResource, HostOptions};
 use gantry_model::task::{Task, TaskState};
 use std::collections::BTreeMap;
+
+/// A port of a node.
+type Port = (Transport, u16);
 
 /// The requirements of a task on its node. Two services with equal requirements differ only if they limit
 /// their replicas on a node.
@@ -23,11 +26,12 @@ pub struct Requirements {
     pub nano_cpus: i64,
     /// Bytes.
     pub memory_bytes: i64,
-    generic: bool,
+    /// Generic resources.
+    pub generic: Vec<GenericResource>,
     /// `None` if the constraints are invalid. Then no node meets them.
     pub constraints: Option<Constraints>,
     platforms: Vec<NodePlatform>,
-    ports: Vec<(Transport, u16)>,
+    ports: Vec<Port>,
     /// Most tasks of the service on one node; 0 means no limit.
     pub max_replicas: u64,
 }
@@ -56,8 +60,8 @@ impl Kind {
 
 impl Requirements {
     /// The values that decide which nodes meet these requirements at a given time.
-    fn essence(&self) -> (&Kind, i64, i64, bool, &[(Transport, u16)], u64) {
-        (&self.kind, self.nano_cpus, self.memory_bytes, self.generic, &self.ports, self.max_replicas)
+    fn essence(&self) -> (&Kind, [i64; 2], &[GenericResource], &[Port], u64) {
+        (&self.kind, [self.nano_cpus, self.memory_bytes], &self.generic, &self.ports, self.max_replicas)
     }
 }
 
@@ -71,8 +75,8 @@ impl Eq for Requirements {}
 
 impl std::hash::Hash for Requirements {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
-        let (kind, cpus, memory, generic, ports, most) = self.essence();
-        (kind, cpus, memory, generic, most).hash(state);
+        let (kind, amounts, generic, ports, most) = self.essence();
+        (kind, amounts, generic, most).hash(state);
         ports.iter().for_each(|(_, number)| number.hash(state));
     }
 }
@@ -98,7 +102,7 @@ impl Requirements {
             },
             nano_cpus: reserved.nano_cpus,
             memory_bytes: reserved.memory_bytes,
-            generic: !reserved.generic_resources.is_empty(),
+            generic: reserved.generic_resources,
             constraints: Constraints::parse(&placement.constraints).ok(),
             platforms: placement.platforms.clone(),
             ports: ports.map(|port| (port.protocol, port.published_port)).collect(),
@@ -110,10 +114,13 @@ impl Requirements {
 impl Requirements {
     /// Whether these free resources are enough.
     pub fn fit_into(&self, nano_cpus: i64, memory_bytes: i64) -> bool {
-        // Nodes do not offer generic resources yet, so a task that requests one fits nowhere.
-        !self.generic
-            && (self.nano_cpus <= 0 || nano_cpus >= self.nano_cpus)
+        (self.nano_cpus <= 0 || nano_cpus >= self.nano_cpus)
             && (self.memory_bytes <= 0 || memory_bytes >= self.memory_bytes)
+    }
+
+    /// Whether enough generic resources are free on a node.
+    pub fn find_generic(&self, seen: Seen<'_>) -> bool {
+        generic::share(&self.generic, seen).is_some()
     }
 
     /// Whether the task publishes ports of its node.
@@ -188,7 +195,7 @@ impl<'s> Seen<'s> {
 pub enum Filter {
     /// The node is down, paused or drained.
     Ready,
-    /// The node has not enough unreserved CPU or memory.
+    /// The node has not enough unreserved CPU, memory or generic resources.
     Resources,
     /// The node lacks a volume driver or log driver.
     Plugins,
@@ -229,7 +236,7 @@ impl Filter {
         let Seen { node, load, .. } = seen;
         match self {
             Self::Ready => is_open(node),
-            Self::Resources => has_resources(needs, node, load),
+            Self::Resources => has_resources(needs, node, load) && needs.find_generic(seen),
             Self::Plugins => needs.kind.plugins.iter().all(|(kind, name)| has_plugin(node, kind, name)),
             Self::Devices => needs
                 .kind

@@ -78,6 +78,10 @@ impl Claims {
         if !Filter::ALL.into_iter().all(|filter| filter == Filter::Resources || filter.passes(needs, seen)) {
             return None;
         }
+        // Nobody is stopped for these.
+        if !needs.find_generic(seen) {
+            return None;
+        }
         let (has, promised) =
             (&node.description.resources, self.promised.get(&node.id).copied().unwrap_or_default());
         let mut free = (has.nano_cpus - promised.0, has.memory_bytes - promised.1);

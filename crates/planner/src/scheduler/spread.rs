@@ -194,6 +194,7 @@ fn has_room(needs: &Requirements, history: &History, draft: &Draft<'_>, field: &
     let (spare, node) = (&field.spare[place], &field.nodes[place]);
     needs.fit_into(spare.nano_cpus, spare.memory_bytes)
         && (needs.max_replicas == 0 || u64::from(history.tasks[place]) < needs.max_replicas)
+        && (needs.generic.is_empty() || needs.find_generic(Seen::new(&draft.state, node)))
         && (!needs.has_ports() || Filter::HostPorts.passes(needs, Seen::new(&draft.state, node)))
 }
 

@@ -5,7 +5,7 @@ use gantry_model::container::Mount;
 use gantry_model::id::ServiceId;
 use gantry_model::node::{Availability, NodePlatform, NodeState};
 use gantry_model::service::{
-    EndpointSpec, PlacementPreference, PortConfig, PublishMode, ServiceMode, ServiceSpec, SpreadOver,
+    EndpointSpec, GenericResource, PlacementPreference, PortConfig, PublishMode, ServiceMode, ServiceSpec, SpreadOver,
     TaskResources,
 };
 use gantry_model::task::TaskState;
@@ -205,4 +205,39 @@ fn a_task_goes_back_to_its_volume() {
     let lost = (1..=3).find(|number| node(*number) == first[0].1).expect("a node");
     world.lose(lost);
     world.until("the task runs elsewhere", |world| homes(world).iter().all(|(_, at)| *at != node(lost)));
+}
+
+fn reserving(name: &str, replicas: u64, wishes: &[&str]) -> ServiceSpec {
+    with(name, replicas, |spec| {
+        let reserved = spec.task_template.resources.reservations.get_or_insert_default();
+        reserved.generic_resources = wishes.iter().filter_map(|wish| GenericResource::parse(wish)).collect();
+    })
+}
+
+#[test]
+fn a_generic_resource_has_one_holder_and_those_who_wait_are_told_who() {
+    let mut world = World::new(2);
+    let offers = ["gpu=a", "gpu=b", "gpu=c", "seat=5"].map(|text| GenericResource::parse(text).unwrap());
+    world.change_node(1, |node| node.description.resources.generic_resources = offers.into());
+    let shares = |world: &World, service| {
+        let of = |task: &gantry_model::task::Task| {
+            task.assigned_generic_resources.iter().map(GenericResource::value).collect::<Vec<_>>().join(" ")
+        };
+        let mut all: Vec<String> = world.running(service).iter().map(|task| of(task)).collect();
+        all.sort();
+        all
+    };
+    let first = world.create(reserving("first", 3, &["gpu=1", "seat=2"]));
+    world.until("two run", |world| world.running(&first).len() == 2);
+    assert_eq!(shares(&world, &first), ["a 2", "b 2"], "the third finds a gpu, but only one seat");
+    let second = world.create(reserving("second", 1, &["gpu=1", "gpu=a"]));
+    let third = world.create(reserving("third", 1, &["tpu=1"]));
+    world.steps(3);
+    let why = reasons(&world, &second).remove(0);
+    assert!(why.starts_with("no suitable node (insufficient resources on 2 nodes): first.1."), "{why}");
+    assert!(why.contains(" has gpu a on ") && !why.contains("seat"), "{why}");
+    assert!(reasons(&world, &third)[0].ends_with(": no node offers tpu"));
+    world.remove(&first);
+    world.until("the second runs", |world| world.running(&second).len() == 1);
+    assert_eq!(shares(&world, &second), ["a b"]);
 }

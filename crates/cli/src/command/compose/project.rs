@@ -123,15 +123,10 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
     } else {
         BTreeSet::new()
     };
-    let devices = if has_other_nodes {
-        let nodes: Value = context.client.get("/nodes").await?;
-        let of = |node: &Value| texts(node.list("Description.Engine.GantryDevices").iter());
-        nodes.list("").iter().map(of).collect()
-    } else {
-        vec![texts(info.list("DiscoveredDevices").iter().map(|device| device.at("ID")))]
-    };
+    let (devices, resource_kinds) = offers(&info, has_other_nodes, context).await?;
     let missing = if context.client.is_local() { missing(project) } else { BTreeSet::new() };
     Ok(Facts {
+        resource_kinds,
         files: contents(project)?,
         missing,
         node_networks,
@@ -139,6 +134,19 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
         has_other_nodes,
         ..Facts::default()
     })
+}
+
+/// The devices of each node, and the kinds of generic resources of all.
+async fn offers(info: &Value, has_other_nodes: bool, context: &Context) -> Result<(Vec<Vec<String>>, BTreeSet<String>)> {
+    let kind = |one: &Value| [one.text("NamedResourceSpec.Kind"), one.text("DiscreteResourceSpec.Kind")].concat();
+    if !has_other_nodes {
+        let devices = texts(info.list("DiscoveredDevices").iter().map(|device| device.at("ID")));
+        return Ok((vec![devices], info.list("GenericResources").iter().map(kind).collect()));
+    }
+    let nodes: Value = context.client.get("/nodes").await?;
+    let devices = |node: &Value| texts(node.list("Description.Engine.GantryDevices").iter());
+    let resources = nodes.list("").iter().flat_map(|node| node.list("Description.Resources.GenericResources"));
+    Ok((nodes.list("").iter().map(devices).collect(), resources.map(kind).collect()))
 }
 
 fn texts<'a>(values: impl Iterator<Item = &'a Value>) -> Vec<String> {

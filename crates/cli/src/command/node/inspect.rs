@@ -52,6 +52,15 @@ fn pretty(node: &Value) -> String {
     line("Resources", String::new());
     line(" CPUs", (node.int("Description.Resources.NanoCPUs") / 1_000_000_000).to_string());
     line(" Memory", units::bytes(node.int("Description.Resources.MemoryBytes")));
+    for offer in node.list("Description.Resources.GenericResources") {
+        match (offer.at("NamedResourceSpec"), offer.at("DiscreteResourceSpec")) {
+            (Value::Null, counted) => line(&format!(" {}", counted.text("Kind")), counted.int("Value").to_string()),
+            (named, _) => line(&format!(" {}", named.text("Kind")), named.text("Value").to_owned()),
+        }
+    }
+    for holder in node.list("GantryHolders") {
+        line(" Reserved", format!("{} {} by {}", holder.text("Kind"), holder.text("Value"), holder.text("Task")));
+    }
     let plugins = node.list("Description.Engine.Plugins");
     line("Plugins", String::new());
     for kind in ["Log", "Network", "Volume"] {

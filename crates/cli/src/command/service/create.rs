@@ -9,7 +9,7 @@ use crate::syntax::{self, device, environment, mount, network, port};
 use crate::table;
 use clap::Args;
 use gantry_model::service::{
-    ContainerSpec, DnsConfig, EndpointMode, EndpointSpec, NetworkAttachmentConfig, PlacementPreference,
+    ContainerSpec, DnsConfig, EndpointMode, EndpointSpec, GenericResource, NetworkAttachmentConfig, PlacementPreference,
     ServiceMode, ServiceSpec, SpreadOver,
 };
 use serde_json::Value;
@@ -20,6 +20,9 @@ use std::path::PathBuf;
 pub struct Arguments {
     #[command(flatten)]
     settings: Settings,
+    /// Reserve generic resources of the node, such as GPUs ("gpu=1")
+    #[arg(long, value_name = "KIND=NUMBER")]
+    generic_resource: Vec<String>,
     /// Add Linux capabilities
     #[arg(long)]
     cap_add: Vec<String>,
@@ -169,6 +172,22 @@ pub fn attachment(text: &str) -> Result<NetworkAttachmentConfig> {
     })
 }
 
+/// Changes the generic resources that each task reserves. An added one replaces that of its kind.
+pub fn reserve(spec: &mut ServiceSpec, add: &[String], remove: &[String]) -> Result<()> {
+    if add.is_empty() && remove.is_empty() {
+        return Ok(());
+    }
+    let reserved = &mut spec.task_template.resources.reservations.get_or_insert_default().generic_resources;
+    reserved.retain(|old| !remove.iter().any(|kind| kind == old.kind()));
+    for text in add.iter().flat_map(|text| text.split(',')) {
+        let new = GenericResource::parse(text).filter(|new| new.name().is_none());
+        let new = new.ok_or_else(|| Error::invalid(format!("invalid generic resource {text:?}: expected kind=number")))?;
+        reserved.retain(|old| old.kind() != new.kind());
+        reserved.push(new);
+    }
+    Ok(())
+}
+
 fn all<T>(texts: &[String], parse: impl Fn(&str) -> Result<T>) -> Result<Vec<T>> {
     texts.iter().map(|text| parse(text)).collect()
 }
@@ -211,6 +230,7 @@ pub fn spec(arguments: &Arguments) -> Result<ServiceSpec> {
     spec.task_template.placement.constraints.clone_from(&arguments.constraint);
     spec.task_template.placement.preferences = all(&arguments.placement_pref, preference)?;
     spec.task_template.networks = all(&arguments.network, attachment)?;
+    reserve(&mut spec, &arguments.generic_resource, &[])?;
     arguments.settings.apply(&mut spec)?;
     Ok(spec)
 }

@@ -2,7 +2,7 @@
 
 use crate::client::{Call, Query, segment};
 use crate::command::inspect::{Kind, object};
-use crate::command::service::create::{attachment, host_line, preference};
+use crate::command::service::create::{attachment, host_line, preference, reserve};
 use crate::command::service::{converge, files, resolve, settings::Settings};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -72,6 +72,12 @@ pub struct Arguments {
     /// Force update even if no changes require it
     #[arg(long)]
     force: bool,
+    /// Reserve generic resources of the node, such as GPUs ("gpu=1")
+    #[arg(long, value_name = "KIND=NUMBER")]
+    generic_resource_add: Vec<String>,
+    /// Reserve no more generic resources of a kind
+    #[arg(long, value_name = "KIND")]
+    generic_resource_rm: Vec<String>,
     /// Add an additional supplementary user group to the container
     #[arg(long)]
     group_add: Vec<String>,
@@ -243,6 +249,7 @@ fn apply(arguments: &Arguments, spec: &mut ServiceSpec) -> Result<()> {
     for text in &arguments.placement_pref_add {
         placement.preferences.push(preference(text)?);
     }
+    reserve(spec, &arguments.generic_resource_add, &arguments.generic_resource_rm)?;
     let endpoint = spec.endpoint_spec.get_or_insert_default();
     change_ports(&mut endpoint.ports, &arguments.publish_add, &arguments.publish_rm)?;
     apply_container(arguments, spec.task_template.container_spec.get_or_insert_default())?;

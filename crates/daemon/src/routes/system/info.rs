@@ -58,6 +58,7 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
         registry_config: Some(registries(&settings.reach)),
         ncpu: i64::try_from(host.cpus).unwrap_or(i64::MAX),
         mem_total: i64::try_from(host.memory).unwrap_or(i64::MAX),
+        generic_resources: generic_resources(&daemon),
         docker_root_dir: settings.data_root.to_string_lossy().into_owned(),
         http_proxy: settings.reach.shown_proxy("HTTP_PROXY"),
         https_proxy: settings.reach.shown_proxy("HTTPS_PROXY"),
@@ -98,6 +99,11 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
         ..InfoResponse::default()
     };
     stream::json(&answer)
+}
+
+fn generic_resources(daemon: &Daemon) -> Option<Vec<serde_json::Value>> {
+    let offers = crate::executor::generic::offers(&daemon.settings.isolation.resources, &daemon.engine.devices());
+    (!offers.is_empty()).then(|| offers.iter().map(|one| serde_json::json!(one)).collect())
 }
 
 /// By `driver-type`, clients know an engine whose images can have several platforms.

@@ -1,0 +1,39 @@
+//! Devices that come and go are events. The engine looks for them, because neither files nor nodes alone would tell.
+
+use super::Devices;
+use crate::claims::Device;
+use crate::context::{Context, blocking};
+use crate::events::Event;
+use std::sync::Arc;
+use std::time::Duration;
+
+const PERIOD: Duration = Duration::from_secs(2);
+
+fn look(context: &Context) -> Vec<Device> {
+    Devices::read(&context.config.device_folders).present().collect()
+}
+
+/// Publishes the changes from now on, until the engine closes.
+pub(crate) fn begin(context: Arc<Context>) {
+    let mut known = look(&context);
+    tokio::spawn(async move {
+        while context.closing.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
+            let own = Arc::clone(&context);
+            let Ok(now) = blocking("looking for devices", move || Ok(look(&own))).await else { return };
+            known.iter().filter(|old| !now.contains(old)).for_each(|old| tell_of_loss(&context, old));
+            for new in now.iter().filter(|new| !known.contains(new)) {
+                context.publish(Event::local("device", "add", &new.name).with("name", &new.name));
+            }
+            known = now;
+        }
+    });
+}
+
+fn tell_of_loss(context: &Context, device: &Device) {
+    let mut claims = context.claims.all();
+    claims.retain(|claim| claim.shared.iter().chain(&claim.reserved).any(|held| held.overlaps(device)));
+    let containers = claims.into_iter().map(|claim| claim.holder).collect::<Vec<_>>().join(",");
+    tracing::warn!(device = device.name, containers, "a device has vanished");
+    let event = Event::local("device", "remove", &device.name).with("name", &device.name);
+    context.publish(event.with("containers", containers));
+}

@@ -1,0 +1,83 @@
+//! Generic resources: what nodes offer besides processors and memory. A task has its share until it ends.
+
+use super::filter::Seen;
+use crate::index::holds_resources;
+use crate::state::State;
+use gantry_model::service::GenericResource;
+use gantry_model::task::Task;
+
+/// So many holders are named in the status of a waiting task.
+const NAMED: usize = 5;
+
+fn holders(seen: Seen<'_>) -> impl Iterator<Item = &Task> {
+    let tasks = seen.state.tasks_of_node(&seen.node.id).map(|task| &**task);
+    tasks.filter(|task| !task.assigned_generic_resources.is_empty() && holds_resources(task))
+}
+
+/// Takes what is wanted out of a list, as far as it is there.
+fn take(free: &mut Vec<GenericResource>, wanted: &GenericResource) -> Vec<GenericResource> {
+    let (mut left, mut taken) = (wanted.count(), Vec::new());
+    free.retain_mut(|one| {
+        let fits = one.kind() == wanted.kind() && wanted.name().is_none_or(|name| one.name() == Some(name));
+        let part = if fits { left.min(one.count()) } else { 0 };
+        if part <= 0 {
+            return true;
+        }
+        left -= part;
+        if one.name().is_some() {
+            taken.push(one.clone());
+            return false;
+        }
+        taken.push(GenericResource::discrete(one.kind(), part));
+        *one = GenericResource::discrete(one.kind(), one.count() - part);
+        true
+    });
+    taken
+}
+
+/// What a task with these reservations would get on a node; `None`: not enough is free.
+pub fn share(wanted: &[GenericResource], seen: Seen<'_>) -> Option<Vec<GenericResource>> {
+    if wanted.is_empty() {
+        return Some(Vec::new());
+    }
+    let mut free = seen.node.description.resources.generic_resources.clone();
+    for held in holders(seen).flat_map(|task| &task.assigned_generic_resources) {
+        take(&mut free, held);
+    }
+    // A wish for any must not take what another wish names.
+    let (named, any): (Vec<_>, Vec<_>) = wanted.iter().partition(|one| one.name().is_some());
+    let mut share = Vec::new();
+    for one in named.into_iter().chain(any) {
+        let taken = take(&mut free, one);
+        if taken.iter().map(GenericResource::count).sum::<i64>() < one.count() {
+            return None;
+        }
+        share.extend(taken);
+    }
+    Some(share)
+}
+
+/// What a waiting task is told about the kinds that it wants: who has them, or that nobody offers them.
+pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[Seen<'s>]) -> String {
+    let offers = |kind: &str| {
+        let mut all = state.nodes().iter().flat_map(|node| &node.description.resources.generic_resources);
+        all.any(|one| one.kind() == kind)
+    };
+    let mut said = Vec::new();
+    for seen in nodes.iter().filter(|seen| share(wanted, **seen).is_none()) {
+        for task in holders(*seen) {
+            let is_wanted = |one: &&GenericResource| wanted.iter().any(|wish| wish.kind() == one.kind());
+            let (name, host) = (task.container_name(), &seen.node.description.hostname);
+            let held = task.assigned_generic_resources.iter().filter(is_wanted);
+            said.extend(held.map(|one| format!("{name} has {} {} on {host}", one.kind(), one.value())));
+        }
+    }
+    said.sort();
+    if said.len() > NAMED {
+        let more = said.split_off(NAMED).len();
+        said.push(format!("{more} more are taken"));
+    }
+    let absent = wanted.iter().filter(|one| one.count() > 0 && !offers(one.kind()));
+    let said: Vec<String> = absent.map(|one| format!("no node offers {}", one.kind())).chain(said).collect();
+    if said.is_empty() { String::new() } else { format!(": {}", said.join(", ")) }
+}
