@@ -124,6 +124,6 @@ impl Builder {
     /// Mounts the files of an image at a place of its own, read-only, as long as the result lives. Blocks.
     pub fn show(&self, layers: &[LayerRef]) -> Result<Shown> {
         let tree = files::tree::Tree::of_layers(&self.inner.images.folders_of(layers))?;
-        Shown::new(self, &tree, "/", false)
+        Shown::new(self, &tree, "/", false, None)
     }
 }

@@ -5,8 +5,9 @@ use crate::error::{Cause, Result, io};
 use crate::files::copy;
 use crate::files::tree::{Origin, Tree};
 use gantry_images::Draft;
-use gantry_linux::mount::{Depth, Detached, MountError, unmount};
+use gantry_linux::mount::{Depth, Detached, MountError, OverlayOptions, unmount};
 use gantry_linux::root::{Links, Root};
+use gantry_linux::userns::Shift;
 use std::fs::File;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -41,8 +42,8 @@ impl Drop for Place {
 }
 
 impl Shown {
-    /// Mounts a tree, of which the process sees the part at `path`. Blocks.
-    pub(crate) fn new(builder: &Builder, tree: &Tree, path: &str, is_writable: bool) -> Result<Shown> {
+    /// Mounts a tree, of which the process sees the part at `path`. `shift` has the ids of its user namespace. Blocks.
+    pub(crate) fn new(builder: &Builder, tree: &Tree, path: &str, is_writable: bool, shift: Option<&Shift>) -> Result<Shown> {
         let is_foreign = tree.origin() == Origin::Foreign;
         let draft = (is_writable || is_foreign).then(|| builder.inner.images.draft()).transpose()?;
         let mount = match &draft {
@@ -51,7 +52,7 @@ impl Shown {
                 copy::fill(tree, path, &draft.upper())?;
                 Detached::bind(&draft.upper(), Depth::This)
             }
-            draft => join(tree, draft.as_ref()),
+            draft => join(tree, draft.as_ref(), shift),
         };
         let failed = |error: MountError| Cause::Mount { path: path.to_owned(), source: error };
         let place = attach(builder, mount.map_err(failed)?, path)?;
@@ -73,8 +74,9 @@ impl Shown {
     }
 }
 
-/// Mounts the layers of a tree over each other, and lets the draft take what is written.
-fn join(tree: &Tree, draft: Option<&Draft>) -> std::result::Result<Detached, MountError> {
+/// Mounts the layers of a tree over each other, and lets the draft take what is written. The engine shifts the owners
+/// of every mount but an overlay.
+fn join(tree: &Tree, draft: Option<&Draft>, shift: Option<&Shift>) -> std::result::Result<Detached, MountError> {
     let layers: Vec<_> = tree.root().descriptors().collect();
     // An overlay without an upper folder needs at least two lower ones.
     if let (None, [only]) = (draft, layers.as_slice()) {
@@ -85,7 +87,7 @@ fn join(tree: &Tree, draft: Option<&Draft>) -> std::result::Result<Detached, Mou
     let writable = draft.map(|draft| (draft.upper(), draft.work()));
     let writable = writable.as_ref().map(|(upper, work)| (upper.as_path(), work.as_path()));
     // What is written is thrown away, so it need not reach the disk.
-    Detached::overlay(&lower, writable, writable.is_some(), false)
+    Detached::overlay_with(&lower, writable, OverlayOptions { volatile: writable.is_some(), label: None, shift })
 }
 
 fn attach(builder: &Builder, mount: Detached, path: &str) -> Result<Place> {

@@ -77,6 +77,9 @@ pub enum StartError {
         #[source]
         source: gantry_engine::Error,
     },
+    /// There are no ids for containers.
+    #[error("use --userns-remap")]
+    Remap(#[source] gantry_engine::Error),
     /// The image store cannot be opened.
     #[error("open the images beneath {}", path.display())]
     Images {

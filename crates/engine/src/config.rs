@@ -1,5 +1,6 @@
 //! The engine's configuration: its folders, its runtimes, and the defaults for containers.
 
+use gantry_linux::userns::Shift;
 use gantry_model::container::{CgroupNamespace, Dns, IpcMode, SecurityOptions, Ulimit};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -68,6 +69,8 @@ pub struct EngineConfig {
     pub default_stop_timeout: u64,
     /// Folders of files in which vendors describe devices (Container Device Interface). Later ones go first.
     pub device_folders: Vec<PathBuf>,
+    /// The ids of containers that ask for nothing else; `None`: those of the engine.
+    pub remap: Option<Shift>,
     /// The socket of the node's API, for containers that are given it.
     pub api_socket: Option<PathBuf>,
     /// The plug-ins of the node.
@@ -108,6 +111,7 @@ impl EngineConfig {
             default_dns: Dns::default(),
             default_shm_size: 64 << 20,
             api_socket: None,
+            remap: None,
             device_folders: ["/etc/cdi", "/var/run/cdi"].map(PathBuf::from).into(),
             default_stop_timeout: 10,
             plugins: gantry_plugin::Plugins::default(),

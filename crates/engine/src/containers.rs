@@ -37,6 +37,7 @@ mod reopen;
 mod restart;
 mod surroundings;
 mod transient;
+mod users;
 
 pub use archive::ArchiveReader;
 pub use transient::{Transient, TransientRequest};

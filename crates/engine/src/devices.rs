@@ -77,6 +77,16 @@ pub(crate) fn device(path: &Path, inside: &str) -> Option<oci::Device> {
     })
 }
 
+/// The host's node of a device, if that has another path than in the container.
+pub(crate) fn elsewhere(wanted: &oci::Device) -> Option<PathBuf> {
+    let numbers = |device: &oci::Device| (device.kind.clone(), device.major, device.minor);
+    let is_it = |path: &Path| device(path, "").is_some_and(|there| numbers(&there) == numbers(wanted));
+    if is_it(Path::new(&wanted.path)) {
+        return None;
+    }
+    nodes_below(Path::new("/dev")).ok()?.into_iter().find(|path| is_it(path))
+}
+
 /// All device nodes of the host, for privileged containers, except those that every container has anyway.
 fn all_devices() -> Result<Vec<(oci::Device, String)>> {
     const OWN: [&str; 8] = ["null", "zero", "full", "random", "urandom", "tty", "console", "ptmx"];

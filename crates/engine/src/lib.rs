@@ -15,7 +15,7 @@
 //! | `directory`, `links` | all containers by id and name, and their links |
 //! | `container`, `run`, `monitor` | one container in memory, its process, the monitor's socket |
 //! | `context`, `record`, `claims`, `folders` | what all parts share: configuration, database, who has which device, folders |
-//! | `spec`, `rootfs`, `devices`, `log_driver`, `filter`, `signal` | how a specification is applied |
+//! | `spec`, `rootfs`, `devices`, `cdi`, `ids`, `log_driver`, `filter`, `signal` | how a specification is applied |
 //! | `request`, `view`, `stats`, `events`, `config`, `error` | requests and answers |
 //!
 //! Tasks: each running container and exec has one that waits for its end, and so has each health check and
@@ -35,6 +35,7 @@ pub mod error;
 pub mod events;
 pub mod filter;
 mod folders;
+pub mod ids;
 mod links;
 mod log_driver;
 mod monitor;

@@ -9,6 +9,7 @@ use gantry_images::changes::look_up;
 use gantry_linux::mount::{Detached, MountError};
 use gantry_linux::root::{Links, Root};
 use gantry_linux::user::{self, Identity};
+use gantry_linux::userns::Shift;
 use gantry_model::container::{MountSource as Source, clean_path};
 use rustix::fs::{FileType, Stat};
 use std::io::Read;
@@ -31,13 +32,15 @@ pub(crate) struct Place {
     pub root: Root,
     pub path: PathBuf,
     pub writable: bool,
+    /// How the container sees the owners of the files there, if not as they are.
+    pub shift: Option<Shift>,
     /// Keeps a volume mounted. It is dropped after the root.
     _visit: Option<Box<dyn std::any::Any + Send + Sync>>,
 }
 
 impl Place {
-    fn new(root: Root, path: impl Into<PathBuf>, writable: bool) -> Self {
-        Self { root, path: path.into(), writable, _visit: None }
+    pub fn new(root: Root, path: impl Into<PathBuf>, writable: bool) -> Self {
+        Self { root, path: path.into(), writable, shift: None, _visit: None }
     }
 }
 
@@ -89,21 +92,28 @@ fn running_root(container: &Container) -> Result<Option<Root>> {
     }
 }
 
-/// Finds a path of the container. If it does not run, this also looks into its volumes and binds.
+/// Finds a path of the container. If it does not run, this also looks into its volumes and binds. `remap` has the
+/// ids that it would get.
 pub(crate) fn place<V: Send + Sync + 'static>(
     container: &Container,
     path: &str,
     access: Access,
+    remap: Option<&Shift>,
     volume: impl Fn(&str) -> Result<(Root, V)>,
 ) -> Result<Place> {
     let read_only = container.record().spec.security.readonly_rootfs;
-    if let Some(root) = running_root(container)? {
+    // This comes first: if the root is found after it, the pid was the container's.
+    let shift = container.run().map(|run| Shift::of_process(run.pid));
+    if let (Some(shift), Some(root)) = (shift, running_root(container)?) {
+        let shift = shift.map_err(io("read the id maps of", container.id.short()))?;
         let on_mount = below_mount(container, path).is_some();
-        return Ok(Place::new(root, path, on_mount || !read_only));
+        return Ok(Place { shift, ..Place::new(root, path, on_mount || !read_only) });
     }
     if let Some((mount, rest)) = below_mount(container, path) {
         let source = match &mount.source {
-            Source::Bind { path, .. } => PathBuf::from(path),
+            Source::Bind { path, .. } => {
+                return Ok(Place { shift: remap.cloned(), ..host_place(Path::new(path), rest, mount.rw)? });
+            }
             // Containers write a volume's content, so a link in it must not lead out of it.
             Source::Volume { name, subpath, .. } => {
                 let (root, visit) = volume(name)?;

@@ -3,6 +3,7 @@
 pub(crate) mod limits;
 mod mounts;
 pub(crate) mod security;
+pub(crate) mod users;
 
 use crate::error::{Result, parameter};
 use crate::record::Record;
@@ -56,8 +57,6 @@ pub(crate) struct Surroundings {
     pub default_security: SecurityOptions,
     /// Size of /dev/shm in bytes.
     pub default_shm_size: u64,
-    /// Whether the engine is root of the host, not only of a user namespace.
-    pub is_host_root: bool,
 }
 
 /// Which namespace the container uses.
@@ -214,10 +213,7 @@ fn kernel_parameters(spec: &Spec, around: &Surroundings) -> BTreeMap<String, Str
     if around.netns.is_some() && !matches!(spec.network, NetworkMode::Container(_) | NetworkMode::Sandbox(_))
     {
         set("net.ipv4.ip_unprivileged_port_start", "0");
-        // The kernel accepts only groups that exist in the user namespace.
-        if around.is_host_root {
-            set("net.ipv4.ping_group_range", "0 2147483647");
-        }
+        set(users::PING, users::ALL_GROUPS);
     }
     all.extend(spec.sysctls.clone());
     all

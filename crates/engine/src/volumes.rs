@@ -240,6 +240,11 @@ impl Volumes {
         Ok(list)
     }
 
+    /// Whether a volume is only a folder of the engine.
+    pub(crate) fn is_plain(&self, name: &str) -> bool {
+        self.get(name).is_ok_and(|volume| volume.driver == "local" && volume.options.is_empty())
+    }
+
     /// A volume by name.
     pub fn get(&self, name: &str) -> Result<VolumeView> {
         Ok(self.view(self.record(name)?))

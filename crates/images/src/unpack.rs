@@ -15,6 +15,7 @@ use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 
 use gantry_linux::root::{self, FileTime, Owner, Root, RootError};
+use gantry_linux::userns::{self, Shift};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, Timespec, Timestamps};
 use rustix::io::Errno;
 
@@ -76,7 +77,7 @@ pub enum Replace {
 
 /// How to unpack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Options {
+pub struct Options<'a> {
     /// Bounds.
     pub limits: Limits,
     /// What whiteouts mean.
@@ -85,6 +86,8 @@ pub struct Options {
     pub replace: Replace,
     /// Owner and group of everything, instead of those in the archive.
     pub owner: Option<(u32, u32)>,
+    /// The user namespace whose ids the owners are.
+    pub shift: Option<&'a Shift>,
 }
 
 /// What was unpacked.
@@ -163,7 +166,7 @@ pub fn unpack<R: BufRead>(
     limits: &Limits,
     whiteouts: Whiteouts,
 ) -> Result<Unpacked> {
-    unpack_with(archive, root, &Options { limits: *limits, whiteouts, replace: Replace::Any, owner: None })
+    unpack_with(archive, root, &Options { limits: *limits, whiteouts, replace: Replace::Any, owner: None, shift: None })
 }
 
 /// Unpacks a whole archive beneath `root`, with these options. The root may already have content (`docker
@@ -171,7 +174,7 @@ pub fn unpack<R: BufRead>(
 pub fn unpack_with<R: BufRead>(
     archive: &mut TarReader<R>,
     root: Root,
-    options: &Options,
+    options: &Options<'_>,
 ) -> Result<Unpacked> {
     let limits = &options.limits;
     let mut unpacker = Unpacker {
@@ -188,6 +191,11 @@ pub fn unpack_with<R: BufRead>(
         unpacker.done.entries += 1;
         if let Some((uid, gid)) = options.owner {
             (entry.uid, entry.gid) = (uid, gid);
+        }
+        if let Some(shift) = options.shift {
+            // The owner of a file on the client's machine need not exist in the namespace.
+            let owner = shift.outside((entry.uid, entry.gid)).or_else(|| shift.outside((0, 0)));
+            (entry.uid, entry.gid) = owner.unwrap_or((entry.uid, entry.gid));
         }
         if unpacker.done.entries > limits.entries {
             return Err(UnpackError::TooManyEntries(limits.entries));

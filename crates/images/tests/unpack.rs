@@ -186,6 +186,7 @@ fn copying_into_a_container_does_not_swap_kinds() {
         whiteouts: Whiteouts::Literal,
         replace: Replace::SameKind,
         owner: Some((7, 8)),
+        shift: None,
     };
     let copy = |archive: Archive| {
         let root = Root::open(dir.path()).expect("root");

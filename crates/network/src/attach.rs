@@ -133,7 +133,7 @@ impl Networks {
         for plan in &planned {
             self.ensure_overlay(plan)?;
         }
-        let (netns, opened) = NetNs::create(&self.store.netns(id), inside)?;
+        let (netns, opened) = NetNs::create_for(record.spec.owner.as_deref(), &self.store.netns(id), inside)?;
         let Inside { route: mut socket, netfilter, resolver } = opened?;
         if let Some(netfilter) = netfilter.filter(|_| has_services) {
             self.overlay.begin_sandbox(id, netfilter);

@@ -32,6 +32,9 @@ pub struct SandboxSpec {
     pub extra_hosts: Vec<(String, String)>,
     /// Kernel settings below `net.` for the namespace.
     pub sysctls: BTreeMap<String, String>,
+    /// The user namespace to which it belongs, if that is not the node's. The path counts only while it is created.
+    #[serde(skip)]
+    pub owner: Option<PathBuf>,
 }
 
 /// The request to connect a container to a network.

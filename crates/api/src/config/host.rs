@@ -5,7 +5,7 @@ use super::{
 };
 use gantry_model::container::{
     CgroupNamespace, Dns, HostAddress, InvalidHostAddress, IpcMode, Link, Log, NetworkMode, PidMode,
-    ReadOnlyDepth, RestartPolicy as Policy, Security, Spec, Written,
+    ReadOnlyDepth, RestartPolicy as Policy, Security, Spec, UserNamespace, Written,
 };
 
 /// Reads what a client asks for. `read_only` says how deep read-only binds are read-only, unless they say it
@@ -16,6 +16,9 @@ pub fn spec(config: ContainerConfig, host: HostConfig, read_only: ReadOnlyDepth)
     let disabled = config.network_disabled == Some(true);
     Ok(Spec {
         leased: false,
+        reserved_devices: Vec::new(),
+        users: user_namespace(&host.userns_mode)?,
+        disk_limit: disk_limit(&host)?,
         image: config.image.clone(),
         hostname: config.hostname.clone(),
         domainname: config.domainname.clone(),
@@ -71,6 +74,7 @@ pub fn spec(config: ContainerConfig, host: HostConfig, read_only: ReadOnlyDepth)
             volumes_from: host.volumes_from,
             security_opt: host.security_opt,
             userns_mode: host.userns_mode,
+            storage_opt: host.storage_opt,
             isolation: host.isolation,
         },
         program: program::program(config)?,
@@ -127,7 +131,7 @@ pub fn shown(spec: &Spec) -> (ContainerConfig, HostConfig) {
             [] => security::shown(&spec.security.options),
             written => written.to_vec(),
         },
-        storage_opt: std::collections::BTreeMap::new(),
+        storage_opt: written.storage_opt.clone(),
         tmpfs: written.tmpfs.clone(),
         uts_mode: if spec.host_uts { "host" } else { "" }.to_owned(),
         userns_mode: written.userns_mode.clone(),
@@ -144,7 +148,7 @@ pub fn shown(spec: &Spec) -> (ContainerConfig, HostConfig) {
     (config, host)
 }
 
-/// Refuses unknown words where only some are allowed, and settings that do not exist here.
+/// Refuses unknown words where only some are allowed.
 fn check(host: &HostConfig) -> Result<(), Invalid> {
     if !matches!(host.isolation.as_str(), "" | "default") {
         return Err(invalid(format!(
@@ -155,14 +159,8 @@ fn check(host: &HostConfig) -> Result<(), Invalid> {
     if !matches!(host.uts_mode.as_str(), "" | "host" | "private") {
         return Err(invalid(format!("invalid UTS mode: {}", host.uts_mode)));
     }
-    if !matches!(host.userns_mode.as_str(), "" | "host") {
-        return Err(invalid(format!("invalid userns mode: {}", host.userns_mode)));
-    }
     if host.shm_size < 0 {
         return Err(invalid("SHM size can not be less than 0"));
-    }
-    if !host.storage_opt.is_empty() {
-        return Err(invalid("--storage-opt is not supported: the storage has no quota for each container"));
     }
     Ok(())
 }
@@ -213,6 +211,24 @@ fn cgroup_namespace(text: &str) -> Result<Option<CgroupNamespace>, Invalid> {
         "host" => Ok(Some(CgroupNamespace::Host)),
         _ => Err(invalid(format!("invalid cgroup namespace mode: {text}"))),
     }
+}
+
+fn user_namespace(text: &str) -> Result<UserNamespace, Invalid> {
+    match text {
+        "" => Ok(UserNamespace::Usual),
+        "host" => Ok(UserNamespace::Host),
+        "private" | "auto" => Ok(UserNamespace::Private),
+        _ => Err(invalid(format!("invalid userns mode: {text}"))),
+    }
+}
+
+fn disk_limit(host: &HostConfig) -> Result<Option<u64>, Invalid> {
+    let mut limit = None;
+    for (key, value) in &host.storage_opt {
+        let size = gantry_model::size::parse(value).ok().filter(|_| key.eq_ignore_ascii_case("size"));
+        limit = Some(size.ok_or_else(|| invalid(format!("invalid --storage-opt {key}={value}: expected size=10G")))?);
+    }
+    Ok(limit.filter(|bytes| *bytes > 0))
 }
 
 fn dns(host: &HostConfig) -> Result<Dns, Invalid> {

@@ -78,7 +78,8 @@ impl Around {
             MountKind::Bind { from, path } => {
                 let (builder, path, is_writable) = (work.builder.clone(), path.clone(), !mount.read_only);
                 let Some(tree) = trees.get(from).cloned() else { return Err(unknown(&mount.target)) };
-                let show = move || Shown::new(&builder, &tree, &path, is_writable);
+                let shift = builder.inner.engine.config().remap.clone();
+                let show = move || Shown::new(&builder, &tree, &path, is_writable, shift.as_ref());
                 let shown = blocking("mounting files", show).await?;
                 self.bind(&mount.target, shown.path(), is_writable);
                 self.shown.push(shown);

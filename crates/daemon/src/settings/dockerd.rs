@@ -59,7 +59,6 @@ const ROWS: &[Row] = &[
     ("swarm-raft-heartbeat-tick", &["0", "1"], RAFT),
     ("userland-proxy", &["*"], ""),
     ("userland-proxy-path", &["*"], ""),
-    ("userns-remap", &[], "users in containers are those of the host"),
     (
         "features",
         &["containerd-snapshotter=true", "cdi", "cdi=true"],

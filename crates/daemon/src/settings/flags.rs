@@ -44,6 +44,7 @@ Containers
       --stop-timeout SECONDS       Time between stop signal and SIGKILL (default 10)
       --no-new-privileges          No process of a container gains privileges by exec
       --seccomp-profile FILE       System call filter of containers that name none; or builtin (default), unconfined
+      --userns-remap USER[:GROUP]  Containers get the ids that /etc/subuid gives to this user; or default (docs/isolation.md)
       --default-ipc-mode MODE      private (default) or shareable; also --default-cgroupns-mode private or host
       --log-driver NAME            json-file (default), local, none
       --log-opt KEY=VALUE          Option of the log driver: max-size, max-file, compress

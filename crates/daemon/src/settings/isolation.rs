@@ -8,6 +8,8 @@ use gantry_model::service::GenericResource;
 pub struct Isolation {
     /// Generic resources of this node.
     pub resources: Vec<GenericResource>,
+    /// Whose subordinate ids containers get: `default`, `user` or `user:group`.
+    pub remap: Option<String>,
 }
 
 impl Isolation {
@@ -15,6 +17,7 @@ impl Isolation {
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "node-generic-resources" => value.split(',').try_for_each(|one| self.offer(name, one))?,
+            "userns-remap" => self.remap = (!value.is_empty()).then(|| value.to_owned()),
             _ => return Ok(false),
         }
         Ok(true)

@@ -3,7 +3,7 @@
 use super::StartError;
 use crate::settings::{Host, Settings, SettingsError};
 use gantry_cluster::Timing;
-use gantry_engine::{EngineConfig, RuntimeEntry, RuntimeKind};
+use gantry_engine::{EngineConfig, RuntimeEntry, RuntimeKind, ids};
 use gantry_model::container::{Dns, Ulimit};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_network::{AddressPool, NetworkConfig};
@@ -67,6 +67,7 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
     if !settings.device_folders.is_empty() {
         config.device_folders.clone_from(&settings.device_folders);
     }
+    config.remap = settings.isolation.remap.as_deref().map(ids::remap).transpose().map_err(StartError::Remap)?;
     config.default_stop_timeout = settings.stop_timeout.unwrap_or(config.default_stop_timeout);
     Ok(config)
 }

@@ -15,7 +15,8 @@ use gantry_images::pack;
 use gantry_images::tarball::TarReader;
 use gantry_images::unpack::{Limits, Options, Replace, Whiteouts, unpack_with};
 use gantry_linux::root::{Links, Root};
-use gantry_model::container::clean_path;
+use gantry_linux::userns::Shift;
+use gantry_model::container::{UserNamespace, clean_path};
 use jiff::Timestamp;
 use rustix::fs::{FileType, Stat};
 use std::collections::HashMap;
@@ -33,7 +34,9 @@ pub type ArchiveReader = Box<dyn tokio::io::AsyncRead + Send + Unpin>;
 impl Containers {
     fn place(&self, container: &Container, path: &str, access: Access) -> Result<Place> {
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-        rootfs::place(container, &path, access, |name| self.volumes.visit(name))
+        let is_usual = container.record().spec.users == UserNamespace::Usual;
+        let remap = self.context.config.remap.as_ref().filter(|_| is_usual);
+        rootfs::place(container, &path, access, remap, |name| self.volumes.visit(name))
     }
 
     /// Information about a path in a container. A link in the last component is not followed, unless the path
@@ -102,7 +105,11 @@ impl Containers {
             }
             let target = folder_at(&place, &path, &reference)?;
             let user = if own { user_of(&owner)? } else { None };
-            unpack_into(target, far, &path, keep_kind, user)
+            let unpack = || unpack_into(target, far, &path, keep_kind, user, place.shift.as_ref());
+            match &place.shift {
+                Some(shift) => shift.as_root(unpack).map_err(io("take the container's ids for", &path))?,
+                None => unpack(),
+            }
         })
         .await;
         drop(operation);
@@ -204,7 +211,7 @@ fn packed(
 fn pack_path(place: &Place, links: Links, name: &str, out: &mut dyn Write) -> std::io::Result<()> {
     let stat = place.root.stat(&place.path, links)?;
     let base = name.as_bytes();
-    let mut packer = Packer { tar: tar::Builder::new(out), seen: HashMap::new() };
+    let mut packer = Packer { tar: tar::Builder::new(out), seen: HashMap::new(), shift: place.shift.clone() };
     if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
         packer.add(&place.root, &place.path, base, &stat)?;
         return packer.tar.finish();
@@ -229,6 +236,7 @@ struct Packer<'a> {
     tar: tar::Builder<&'a mut dyn Write>,
     /// Names of files with several hard links, by device and inode.
     seen: HashMap<(u64, u64), Vec<u8>>,
+    shift: Option<Shift>,
 }
 
 impl Packer<'_> {
@@ -237,8 +245,10 @@ impl Packer<'_> {
         let kind = FileType::from_raw_mode(stat.st_mode);
         let mut header = tar::Header::new_gnu();
         header.set_mode(stat.st_mode & 0o7777);
-        header.set_uid(u64::from(stat.st_uid));
-        header.set_gid(u64::from(stat.st_gid));
+        let owner = (stat.st_uid, stat.st_gid);
+        let (uid, gid) = self.shift.as_ref().map_or(owner, |shift| shift.inside(owner));
+        header.set_uid(u64::from(uid));
+        header.set_gid(u64::from(gid));
         header.set_mtime(u64::try_from(stat.st_mtime).unwrap_or(0));
         header.set_size(0);
         if kind == FileType::RegularFile && stat.st_nlink > 1 {
@@ -352,6 +362,7 @@ fn unpack_into(
     path: &str,
     keep_kind: bool,
     owner: Option<(u32, u32)>,
+    shift: Option<&Shift>,
 ) -> Result<()> {
     let decoder = Decoder::new(source).map_err(io("read archive for", path))?;
     let mut source = BufReader::with_capacity(PIECE, decoder);
@@ -364,6 +375,7 @@ fn unpack_into(
         whiteouts: Whiteouts::Literal,
         replace: if keep_kind { Replace::SameKind } else { Replace::Any },
         owner,
+        shift,
     };
     unpack_with(&mut reader, target, &options).map_err(refused)?;
     // Data after the end of the archive must be read too, so that the sender does not get a broken pipe.
@@ -393,7 +405,7 @@ mod tests {
         let long = "x".repeat(120);
         std::os::unix::fs::symlink(&long, folder.join("link")).unwrap();
         let packed_as = |name: &str| {
-            let place = Place { root: Root::open(&folder).unwrap(), path: "".into(), writable: true };
+            let place = Place::new(Root::open(&folder).unwrap(), "", true);
             let mut out = Vec::new();
             pack_path(&place, Links::Follow, name, &mut out).unwrap();
             let mut archive = tar::Archive::new(&out[..]);

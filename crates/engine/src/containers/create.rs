@@ -229,6 +229,7 @@ impl Containers {
             spec.runtime.clone_from(&config.default_runtime);
         }
         check_runtime(&spec.runtime, config)?;
+        self.check_users(spec)?;
         if !spec.resources.device_requests.is_empty() {
             Devices::read(&config.device_folders).choose(&spec.resources.device_requests, &[])?;
         }

@@ -6,6 +6,7 @@
 
 use super::Containers;
 use super::network::Network;
+use super::users::Users;
 use crate::cdi::Devices;
 use crate::container::Container;
 use crate::context::blocking;
@@ -22,12 +23,20 @@ use gantry_runtime::oci;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
+/// The namespaces that are made before the process.
+struct Namespaces {
+    network: Network,
+    users: Option<Users>,
+}
+
 /// A start whose files are written.
 struct Prepared {
     dir: PathBuf,
     monitor: MonitorConfig,
     /// Contains descriptors that paths of mount sources refer to. It must live until the mounts exist.
     around: Surroundings,
+    /// It must live until the process is in it.
+    _users: Option<Users>,
 }
 
 impl Containers {
@@ -37,9 +46,9 @@ impl Containers {
     }
 
     async fn launch_now(&self, container: &Arc<Container>) -> Result<Launched> {
-        let launched = match tokio::join!(self.begin_network(container), self.begin_monitor(container)) {
-            (Ok(network), Ok(spawned)) => self.launch_in(container, network, spawned).await,
-            (Err(error), _) | (_, Err(error)) => Err(error),
+        let launched = match self.begin(container).await {
+            Ok((namespaces, spawned)) => self.launch_in(container, namespaces, spawned).await,
+            Err(error) => Err(error),
         };
         if launched.is_err() {
             self.after_run(container).await;
@@ -72,6 +81,20 @@ impl Containers {
         let _ = done.await;
     }
 
+    async fn begin(&self, container: &Arc<Container>) -> Result<(Namespaces, Spawned)> {
+        let is_shifted = self.is_shifted(&container.record().spec);
+        if !is_shifted {
+            let (network, spawned) = tokio::join!(self.begin_network(container, None), self.begin_monitor(container));
+            return Ok((Namespaces { network: network?, users: None }, spawned?));
+        }
+        // The ids are claimed in the monitor's folder.
+        let spawned = self.begin_monitor(container).await?;
+        let (this, record) = (self.clone(), container.record().clone());
+        let users = blocking("making a user namespace", move || this.begin_users(&record)).await?;
+        let network = self.begin_network(container, Some(users.path())).await?;
+        Ok((Namespaces { network, users: Some(users) }, spawned))
+    }
+
     /// Starts the monitor in a fresh folder, while others prepare what it needs.
     async fn begin_monitor(&self, container: &Arc<Container>) -> Result<Spawned> {
         let (this, subject) = (self.clone(), Arc::clone(container));
@@ -85,12 +108,12 @@ impl Containers {
     async fn launch_in(
         &self,
         container: &Arc<Container>,
-        network: Network,
+        namespaces: Namespaces,
         mut spawned: Spawned,
     ) -> Result<Launched> {
         let (this, subject) = (self.clone(), Arc::clone(container));
-        let prepared = blocking("preparing a start", move || this.prepare(&subject, &network)).await?;
-        let Prepared { dir, monitor, around } = prepared;
+        let prepared = blocking("preparing a start", move || this.prepare(&subject, namespaces)).await?;
+        let Prepared { dir, monitor, around, _users } = prepared;
         spawned.configure(&monitor).await?;
         let pid = match spawned.report().await? {
             Report::Created { pid } => pid,
@@ -108,12 +131,16 @@ impl Containers {
     }
 
     /// Writes all files that the monitor reads. Blocks.
-    fn prepare(&self, container: &Container, network: &Network) -> Result<Prepared> {
+    fn prepare(&self, container: &Container, namespaces: Namespaces) -> Result<Prepared> {
+        let Namespaces { network, users } = namespaces;
         let dir = self.context.run_folder(container.id.as_str());
         let record = container.record().clone();
-        let around = self.surroundings(container, &record, network)?;
+        let around = self.surroundings(container, &record, &network)?;
         let mut spec = spec::build(&record, &around)?;
         self.give_devices(&record, &dir, &mut spec)?;
+        if let Some(users) = &users {
+            self.shift(&record, &around, users, &mut spec)?;
+        }
         let config = serde_json::to_vec(&spec).map_err(|source| Error::Document {
             act: format!("write the OCI configuration of {}", container.id.short()),
             source,
@@ -124,7 +151,7 @@ impl Containers {
         if record.spec.auto_remove && record.has_run {
             forget_volatile(&record.rootfs.work)?;
         }
-        Ok(Prepared { dir, monitor, around })
+        Ok(Prepared { dir, monitor, around, _users: users })
     }
 
     /// Claims the devices that vendors describe, and adds them to the configuration.

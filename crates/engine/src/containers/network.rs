@@ -24,8 +24,8 @@ pub(crate) struct Network {
 }
 
 impl Containers {
-    /// Creates the network of a run. After a failure, everything is undone.
-    pub(crate) async fn begin_network(&self, container: &Container) -> Result<Network> {
+    /// Creates the network of a run. After a failure, everything is undone. `owner` is the path of its user namespace.
+    pub(crate) async fn begin_network(&self, container: &Container, owner: Option<PathBuf>) -> Result<Network> {
         let record = container.record().clone();
         match &record.spec.network {
             NetworkMode::Host => {
@@ -51,7 +51,7 @@ impl Containers {
             NetworkMode::None | NetworkMode::Named(_) => {}
         }
         self.directory.check_links(&record)?;
-        let spec = self.sandbox_spec(container, &record).await?;
+        let spec = SandboxSpec { owner, ..self.sandbox_spec(container, &record).await? };
         let sandbox = self.sandboxes.begin(spec).await?;
         {
             let mut record = container.record();
@@ -86,6 +86,7 @@ impl Containers {
             dns: self.dns_settings(record),
             extra_hosts: self.extra_hosts(record),
             sysctls: sysctls.map(|(key, value)| (key.clone(), value.clone())).collect(),
+            owner: None,
         })
     }
 

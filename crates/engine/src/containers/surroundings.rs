@@ -15,7 +15,6 @@ use gantry_linux::mount::MountPoint;
 use gantry_model::container::{
     ContainerMount, IpcMode, MountSource as Source, NetworkMode, PidMode, Propagation,
 };
-use gantry_runtime::privilege::Privilege;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -67,7 +66,6 @@ impl Containers {
             default_ulimits: config.default_ulimits.clone(),
             default_security: config.default_security.clone(),
             default_shm_size: config.default_shm_size,
-            is_host_root: Privilege::own() == Privilege::Root,
         })
     }
 

@@ -76,7 +76,7 @@ fn size_shm(mount: &mut oci::Mount, spec: &Spec, around: &Surroundings) {
     mount.options.push(format!("size={size}"));
 }
 
-fn bind(inside: &str, path: &Path, options: &[&str]) -> oci::Mount {
+pub(super) fn bind(inside: &str, path: &Path, options: &[&str]) -> oci::Mount {
     oci::Mount {
         destination: inside.to_owned(),
         kind: Some("bind".to_owned()),
@@ -162,7 +162,6 @@ mod tests {
             default_ulimits: Vec::new(),
             default_security: gantry_model::container::SecurityOptions::default(),
             default_shm_size: 0,
-            is_host_root: true,
         }
     }
 

@@ -60,7 +60,8 @@ pub(crate) fn expand(archive: impl Read, path: &Path, into: Root, owner: Option<
     let limits = Limits::default();
     let plain = Expanded::new(archive, limits).map_err(CopyError::refused("read", path.to_owned()))?;
     let mut archive = TarReader::new(BufReader::with_capacity(256 * 1024, plain));
-    let options = Options { limits, whiteouts: Whiteouts::Literal, replace: Replace::Any, owner };
+    let options =
+        Options { limits, whiteouts: Whiteouts::Literal, replace: Replace::Any, owner, shift: None };
     unpack_with(&mut archive, into, &options)
         .map_err(|source| CopyError::Unpack { path: path.to_owned(), source })
 }

@@ -74,7 +74,7 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
         containerd_commit: Commit { id: "none: not needed".to_owned() },
         runc_commit: commit(),
         init_commit: commit(),
-        security_options: vec!["name=seccomp,profile=builtin".to_owned(), "name=cgroupns".to_owned()],
+        security_options: security_options(&daemon),
         default_address_pools: settings
             .default_address_pools
             .iter()
@@ -99,6 +99,16 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
         ..InfoResponse::default()
     };
     stream::json(&answer)
+}
+
+fn security_options(daemon: &Daemon) -> Vec<String> {
+    let config = daemon.engine.config();
+    let all = [
+        ("seccomp,profile=builtin", true),
+        ("userns", config.remap.is_some()),
+        ("cgroupns", true),
+    ];
+    all.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| format!("name={name}")).collect()
 }
 
 fn generic_resources(daemon: &Daemon) -> Option<Vec<serde_json::Value>> {

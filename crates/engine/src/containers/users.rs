@@ -1,0 +1,161 @@
+//! The user namespace of a container. It is made before the network namespace, which then belongs to it.
+//!
+//! Layers, volumes and the engine's files keep their owners on the disk, and are shown through id-mapped mounts. Paths of the
+//! host are not: there the container is the stranger that it is meant to be.
+
+use super::Containers;
+use crate::config::RuntimeKind;
+use crate::error::{Error, Result, io, parameter};
+use crate::ids::{self, Shift};
+use crate::record::Record;
+use crate::spec::{self, Surroundings};
+use gantry_linux::namespace::{self, Namespaces};
+use gantry_linux::userns;
+use gantry_model::container::{ContainerMount, IpcMode, MountSource, NetworkMode, PidMode, Spec, UserNamespace};
+use gantry_runtime::oci;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// The file system type of overlayfs in statfs(2).
+const OVERLAY: rustix::fs::FsWord = 0x794c_7630;
+
+/// An open user namespace.
+pub(super) struct Users {
+    shift: Shift,
+    namespace: OwnedFd,
+}
+
+impl Users {
+    /// Where other processes find it, as long as this lives.
+    pub fn path(&self) -> PathBuf {
+        format!("/proc/{}/fd/{}", std::process::id(), self.namespace.as_raw_fd()).into()
+    }
+}
+
+/// The container with which this one shares a namespace. The kernel insists most on the first ones.
+fn companion(spec: &Spec) -> Option<&str> {
+    match (&spec.pid, &spec.ipc, &spec.network) {
+        (PidMode::Container(other), ..) | (_, Some(IpcMode::Container(other)), _) => Some(other),
+        (.., NetworkMode::Container(other)) => Some(other),
+        _ => None,
+    }
+}
+
+impl Containers {
+    /// Whether a container gets a user namespace.
+    pub(super) fn is_shifted(&self, spec: &Spec) -> bool {
+        match spec.users {
+            UserNamespace::Usual => self.context.config.remap.is_some(),
+            UserNamespace::Host => false,
+            UserNamespace::Private => true,
+        }
+    }
+
+    /// Refuses what a user namespace can't have.
+    pub(super) fn check_users(&self, spec: &Spec) -> Result<()> {
+        let runtime = self.context.config.runtimes.get(&spec.runtime);
+        let wish = match () {
+            () if !self.is_shifted(spec) => return Ok(()),
+            () if !userns::is_hosts() => "an engine without root".to_owned(),
+            () if spec.security.privileged => "privileged mode".to_owned(),
+            () if spec.network == NetworkMode::Host => "the host's network namespace".to_owned(),
+            () if spec.pid == PidMode::Host => "the host's PID namespace".to_owned(),
+            () if runtime.is_some_and(|entry| entry.kind == RuntimeKind::External) => {
+                format!("the runtime {}", spec.runtime)
+            }
+            () => return Ok(()),
+        };
+        Err(parameter(format!("{wish} is incompatible with user namespaces: use --userns=host")))
+    }
+
+    /// Makes the user namespace of a run, or opens that of its companion. Blocks.
+    pub(super) fn begin_users(&self, record: &Record) -> Result<Users> {
+        self.check_users(&record.spec)?;
+        let joined = companion(&record.spec).map(|other| self.users_of(other)).transpose()?;
+        let (id, remap) = (record.id.as_str(), self.context.config.remap.as_ref());
+        let root = |shift: &Shift| shift.outside((0, 0)).map(|(uid, _)| uid);
+        let shift = self.context.claims.add((id, &record.name), &self.context.run_folder(id), |own, others| {
+            let taken: Vec<u32> = others.iter().filter_map(|other| other.root).chain(remap.and_then(root)).collect();
+            let usual = remap.filter(|_| record.spec.users == UserNamespace::Usual);
+            let given = joined.as_ref().map(|users| &users.shift).or(usual);
+            let shift = given.cloned().map_or_else(|| ids::unused(&taken), Ok)?;
+            own.root = root(&shift);
+            Ok(shift)
+        })?;
+        let namespace = match joined {
+            Some(users) => users.namespace,
+            None => shift.namespace().map_err(io("make a user namespace for", record.id.short()))?,
+        };
+        Ok(Users { shift, namespace })
+    }
+
+    fn users_of(&self, reference: &str) -> Result<Users> {
+        let other = self.directory.find(reference)?;
+        let ended = || Error::Conflict(format!("cannot join namespaces of a non running container: {}", other.id));
+        let run = other.run().ok_or_else(ended)?;
+        let opened = namespace::of_process(run.pid, Namespaces::USER)
+            .and_then(|namespace| Ok((namespace, Shift::of_process(run.pid)?)));
+        // Otherwise the pid may be that of another process.
+        if run.has_ended() {
+            return Err(ended());
+        }
+        match opened.map_err(io("open the user namespace of", other.id.short()))? {
+            (namespace, Some(shift)) => Ok(Users { shift, namespace }),
+            (_, None) => Err(parameter(format!(
+                "join container {}: it has no user namespace, so this one needs --userns=host",
+                other.id.short()
+            ))),
+        }
+    }
+
+    /// Puts a configuration into a user namespace. Blocks.
+    pub(super) fn shift(
+        &self,
+        record: &Record,
+        around: &Surroundings,
+        users: &Users,
+        config: &mut oci::Spec,
+    ) -> Result<()> {
+        spec::users::enter(config, &users.shift, users.path());
+        for mount in &mut config.mounts {
+            let Some(source) = mount.source.as_deref().map(PathBuf::from) else { continue };
+            let is_asked = |(asked, _): &&(ContainerMount, PathBuf)| asked.destination == mount.destination;
+            let asked = around.mounts.iter().find(is_asked);
+            if around.files.iter().any(|(_, path)| *path == source) {
+                mount.source = Some(shifted_copy(&source, &users.shift)?.to_string_lossy().into_owned());
+            } else if around.etc.iter().any(|(_, path)| *path == source)
+                || asked.is_some_and(|(asked, _)| self.is_own(record, asked, &source))
+            {
+                mount.options.push("idmap".to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the files of a mount are the engine's or the builder's, and not the host's.
+    fn is_own(&self, record: &Record, mount: &ContainerMount, source: &Path) -> bool {
+        match &mount.source {
+            MountSource::Volume { name, .. } => self.volumes.is_plain(name),
+            // A process without a name is a builder's step. It gets overlays whose layers are already shifted.
+            MountSource::Bind { .. } => {
+                record.name.is_empty() && rustix::fs::statfs(source).is_ok_and(|stat| stat.f_type != OVERLAY)
+            }
+            MountSource::Image { .. } | MountSource::Tmpfs { .. } => false,
+        }
+    }
+}
+
+/// A copy of a file in memory, beside it. Linux maps the ids of a tmpfs only since 6.3.
+fn shifted_copy(path: &Path, shift: &Shift) -> Result<PathBuf> {
+    let copy = path.with_extension("shifted");
+    let about = path.metadata().map_err(io("look at", path))?;
+    let (uid, gid) = shift.outside((about.uid(), about.gid())).ok_or_else(|| {
+        parameter(format!("give a file to {}:{}: the user namespace has no such ids", about.uid(), about.gid()))
+    })?;
+    let made = if about.is_dir() { std::fs::create_dir_all(&copy) } else { std::fs::copy(path, &copy).map(drop) };
+    made.and_then(|()| std::os::unix::fs::chown(&copy, Some(uid), Some(gid)))
+        .and_then(|()| std::fs::set_permissions(&copy, about.permissions()))
+        .map_err(io("make", &copy))?;
+    Ok(copy)
+}

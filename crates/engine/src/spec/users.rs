@@ -1,0 +1,39 @@
+//! What a configuration needs in a user namespace: the container's own, or that of an engine without root.
+
+use crate::devices;
+use gantry_linux::namespace::IdRange;
+use gantry_linux::userns::Shift;
+use gantry_runtime::oci;
+use std::path::PathBuf;
+
+pub(super) const PING: &str = "net.ipv4.ping_group_range";
+/// The groups that may ping, if the container has all.
+pub(super) const ALL_GROUPS: &str = "0 2147483647";
+
+/// Lets a container join the user namespace at a path.
+pub(crate) fn enter(config: &mut oci::Spec, shift: &Shift, path: PathBuf) {
+    let mapping = |&(container_id, host_id, size): &IdRange| oci::IdMapping { container_id, host_id, size };
+    let linux = config.linux.get_or_insert_default();
+    linux.namespaces.push(oci::Namespace { kind: oci::NamespaceKind::User, path: Some(path) });
+    linux.uid_mappings = shift.uids.iter().map(mapping).collect();
+    linux.gid_mappings = shift.gids.iter().map(mapping).collect();
+    fit(config, &shift.gids);
+}
+
+/// Fits a configuration to a user namespace with these groups.
+pub(crate) fn fit(config: &mut oci::Spec, gids: &[IdRange]) {
+    let linux = config.linux.get_or_insert_default();
+    // The kernel accepts only groups that exist there, and compares what they are outside.
+    if let Some(range) = linux.sysctl.get_mut(PING).filter(|range| *range == ALL_GROUPS) {
+        let lowest = gids.iter().min_by_key(|(_, outside, _)| outside).map_or(0, |(first, ..)| *first);
+        let highest = gids.iter().max_by_key(|(_, outside, _)| outside);
+        let highest = highest.map_or(0, |(first, _, count)| first + (count - 1));
+        *range = format!("{lowest} {}", highest.min(i32::MAX.unsigned_abs()));
+    }
+    // Nobody can make nodes there. The runtime binds those that have the same path on the host.
+    for device in &linux.devices {
+        if let Some(source) = devices::elsewhere(device) {
+            config.mounts.push(super::mounts::bind(&device.path, &source, &["bind"]));
+        }
+    }
+}
