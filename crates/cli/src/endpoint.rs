@@ -56,12 +56,14 @@ impl Choice {
         named.unwrap_or_else(|| DEFAULT.to_owned())
     }
 
-    /// The address of the default context. As `docker`, the client serves Docker's daemon on a machine without Gantry's.
+    /// The address of the default context. A daemon of the user's own goes first. As `docker`, the client serves Docker's daemon on a machine without Gantry's.
     pub fn default_address(&self) -> String {
         let exists = |address: &str| Path::new(address.trim_start_matches("unix://")).exists();
         let is_dockers = || name::get() == Name::Docker && !exists(host::DEFAULT);
+        let own = std::env::var("XDG_RUNTIME_DIR").ok().map(|folder| format!("unix://{folder}/gantry.sock"));
         self.address
             .clone()
+            .or(own.filter(|address| exists(address)))
             .unwrap_or_else(|| if is_dockers() { DOCKER_SOCKET } else { host::DEFAULT }.to_owned())
     }
 

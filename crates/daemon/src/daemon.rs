@@ -148,7 +148,11 @@ impl Daemon {
         need(crate::host::has_controller("memory"), "No memory limit support");
         need(crate::host::has_controller("cpu"), "No cpu limit support");
         need(crate::host::has_controller("pids"), "No pids limit support");
-        need(crate::host::forwarding(), "IPv4 forwarding is disabled");
+        need(self.settings.has_cgroups(), "No cgroups are delegated to this user: no limits, pause, top or stats");
+        match self.settings.rootless() {
+            Some(folder) => folder.trouble().iter().for_each(|text| need(false, text)),
+            None => need(crate::host::forwarding(), "IPv4 forwarding is disabled"),
+        }
         collection::warning(self).iter().for_each(|text| need(false, text));
         self.settings.warnings.iter().for_each(|text| need(false, text));
         warnings

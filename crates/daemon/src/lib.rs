@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | [`settings`] | flags and daemon.json | |
 //! | [`start`] | opens the parts, serves, and closes them, in a fixed order | SIGTERM, SIGINT |
+//! | [`rootless`] | the namespaces of a daemon without root, and the process that keeps them | |
 //! | [`systemd`] | its sockets, readiness, the watchdog, the cgroup of what outlives the daemon | a clock |
 //! | [`server`], [`listen`] | sockets, connections, the version prefix, hijacking with `200 OK` | clients |
 //! | [`registry`] | Gantry's own registry, beside the daemon or alone | clients |
@@ -41,6 +42,7 @@ mod metrics;
 pub mod panel;
 pub mod pull;
 pub mod registry;
+pub mod rootless;
 pub mod routes;
 pub mod server;
 pub mod settings;
@@ -55,6 +57,11 @@ use std::process::ExitCode;
 /// not running.
 pub fn resolver(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
     gantry_network::resolver::main(args)
+}
+
+/// `gantry forwarder ARGS…`: the process that a daemon without root starts for published ports.
+pub fn forwarder(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
+    gantry_network::forwarder::main(args)
 }
 
 /// `gantry router ARGS…`: the process that the daemon starts for the front door. It also answers while the daemon is

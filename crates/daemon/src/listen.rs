@@ -169,7 +169,8 @@ async fn unix(path: &Path, group: Option<&str>) -> Result<Listener, ListenError>
     let listener = UnixListener::bind(&fresh).map_err(socket("listen on", path.display()))?;
     let group = match group {
         Some(name) => Some(group_id(name).ok_or_else(|| ListenError::NoGroup(name.to_owned()))?),
-        None => group_id("docker"),
+        // In a user namespace, its number would mean another group.
+        None => group_id("docker").filter(|_| gantry_linux::userns::is_hosts()),
     };
     let mode = if group.is_some() { 0o660 } else { 0o600 };
     std::os::unix::fs::chown(&fresh, None, group).map_err(socket("set the group of", path.display()))?;

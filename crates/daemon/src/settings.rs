@@ -363,7 +363,7 @@ pub fn read(args: &[String]) -> Result<Invocation, SettingsError> {
     };
     let named =
         flags.iter().rev().find(|(name, _)| name == "config-file").map(|(_, value)| PathBuf::from(value));
-    let mut settings = Settings::default();
+    let mut settings = Settings::of_this_user();
     let from_file = match named {
         Some(path) => file::read(&path, &mut settings.warnings)?,
         None => Vec::new(),
@@ -496,7 +496,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
 /// Checks conditions that involve several settings.
 fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
     if settings.hosts.is_empty() {
-        settings.hosts.push(Host::Unix("/run/gantry.sock".into()));
+        settings.hosts.push(Host::Unix(settings.usual_socket()));
     }
     if let Some(delegated) =
         settings.delegated_cgroup.as_ref().filter(|_| settings.cgroup_parent == CGROUP_PARENT)

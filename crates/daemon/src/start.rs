@@ -11,6 +11,8 @@
 pub mod halt;
 mod parts;
 
+pub(crate) use parts::in_path;
+
 use crate::alerts::{self, Alerts};
 use crate::attachments::{self, ClusterNetworks};
 use crate::builds::Node;
@@ -28,6 +30,7 @@ use crate::metrics;
 use crate::panel::{self, Access, PanelError};
 use crate::pull::Puller;
 use crate::registry::{RegistryError, RunningRegistry};
+use crate::rootless::RootlessError;
 use crate::routes;
 use crate::server;
 use crate::settings::{LogFormat, Settings, SettingsError};
@@ -77,6 +80,9 @@ pub enum StartError {
         #[source]
         source: gantry_engine::Error,
     },
+    /// The namespaces of a daemon without root cannot be entered.
+    #[error("run without root")]
+    Rootless(#[from] RootlessError),
     /// There are no ids for containers.
     #[error("use --userns-remap")]
     Remap(#[source] gantry_engine::Error),
@@ -185,6 +191,9 @@ pub fn run(settings: Settings) -> Result<(), StartError> {
     // This comes first: nothing else may take their numbers, and no child may inherit them.
     let activated = systemd::sockets()
         .map_err(|source| StartError::System { act: "take the sockets of systemd", source })?;
+    if let Some(folder) = settings.rootless() {
+        folder.enter()?;
+    }
     on_threads(serve(settings, activated))
 }
 
@@ -413,6 +422,10 @@ async fn close(daemon: &Daemon) {
     let networks = Arc::clone(&daemon.networks);
     if let Err(error) = blocking("closing the networks", move || networks.shutdown()).await {
         tracing::warn!(error = crate::http::error::chain(&error), "close the networks");
+    }
+    let counts = daemon.engine.containers.counts();
+    if let Some(folder) = daemon.settings.rootless().filter(|_| counts.running + counts.paused == 0) {
+        folder.dismiss();
     }
 }
 

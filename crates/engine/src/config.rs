@@ -71,6 +71,8 @@ pub struct EngineConfig {
     pub device_folders: Vec<PathBuf>,
     /// The ids of containers that ask for nothing else; `None`: those of the engine.
     pub remap: Option<Shift>,
+    /// Whether it may make cgroups. An engine without root may need to do without.
+    pub has_cgroups: bool,
     /// The socket of the node's API, for containers that are given it.
     pub api_socket: Option<PathBuf>,
     /// The plug-ins of the node.
@@ -111,6 +113,7 @@ impl EngineConfig {
             default_dns: Dns::default(),
             default_shm_size: 64 << 20,
             api_socket: None,
+            has_cgroups: true,
             remap: None,
             device_folders: ["/etc/cdi", "/var/run/cdi"].map(PathBuf::from).into(),
             default_stop_timeout: 10,

@@ -151,6 +151,12 @@ impl Context {
         })
     }
 
+    /// Refuses an act if the engine has no cgroups.
+    pub fn need_cgroups(&self, act: &str) -> Result<()> {
+        let why = "it needs cgroups, and none are delegated to the user of this engine (docs/isolation.md)";
+        if self.config.has_cgroups { Ok(()) } else { Err(Error::Parameter(format!("{act}: {why}"))) }
+    }
+
     /// Moves a folder to the trash, from which it is deleted in the background.
     pub fn discard(&self, folder: &Path) -> Result<()> {
         self.trash

@@ -240,7 +240,7 @@ mod tests {
         std::fs::write(layer("store/store/passwd"), "of the store").unwrap();
         std::fs::write(layer("old/etc/passwd"), "old").unwrap();
         let hides = Root::open(layer("hides")).unwrap();
-        let opaque = std::ffi::OsStr::new(gantry_images::unpack::OVERLAY_OPAQUE);
+        let opaque = std::ffi::OsStr::new(gantry_images::unpack::opaque_mark());
         hides.set_xattr("etc", Links::Keep, opaque, b"y").unwrap();
         let text = |lower: &[&str]| {
             let lower = lower.iter().map(|name| layer(name)).collect();

@@ -150,7 +150,7 @@ fn process(
         capabilities: Some(defaults::capability_sets(capabilities)),
         rlimits: limits::rlimits(&spec.resources.ulimits, &around.default_ulimits)?,
         no_new_privileges,
-        oom_score_adj: Some(spec.oom_score_adj),
+        oom_score_adj: Some(users::oom_score(spec.oom_score_adj)),
         ..oci::Process::default()
     })
 }

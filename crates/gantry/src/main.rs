@@ -16,6 +16,8 @@ fn main() -> ExitCode {
         },
         Some("router") => gantry_daemon::router(args.into_iter().skip(2)),
         Some("resolver") => gantry_daemon::resolver(args.into_iter().skip(2)),
+        Some("forwarder") => gantry_daemon::forwarder(args.into_iter().skip(2)),
+        Some("keeper") => gantry_daemon::rootless::keeper::main(args.into_iter().skip(2)),
         _ => gantry_cli::main(args),
     }
 }

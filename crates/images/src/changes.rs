@@ -12,7 +12,7 @@ use rustix::fs::{FileType, Stat};
 use crate::error::{Error, Result};
 use crate::pack::{PackError, pack, walk};
 use crate::store::Store;
-use crate::unpack::{OVERLAY_OPAQUE, Whiteouts, is_overlay_whiteout};
+use crate::unpack::{opaque_mark, Whiteouts, is_overlay_whiteout};
 
 /// How a path differs from the image; the numbers are those of Docker's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,7 +157,7 @@ fn look_up_in(lower: &Root, path: &Path) -> Seen {
 
 /// Whether a folder of a layer hides the content that the layers below have in it.
 pub(crate) fn is_opaque(layer: &Root, path: &Path) -> bool {
-    let mark = layer.get_xattr(path, Links::Keep, OsStr::new(OVERLAY_OPAQUE));
+    let mark = layer.get_xattr(path, Links::Keep, OsStr::new(opaque_mark()));
     mark.ok().flatten().as_deref() == Some(b"y")
 }
 

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use gantry_linux::root::{self, Links, Root, RootError, list_dir};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 
-use crate::unpack::{OPAQUE, OVERLAY_OPAQUE, WHITEOUT, Whiteouts, is_overlay_whiteout};
+use crate::unpack::{OPAQUE, opaque_mark, WHITEOUT, Whiteouts, is_overlay_whiteout};
 
 /// A tree that can't be packed.
 #[derive(Debug, thiserror::Error)]
@@ -307,7 +307,7 @@ impl<'a, 'o> Packer<'a, 'o> {
         header.path.push(b'/');
         header.xattrs = self.xattrs(&found.path);
         self.emit(&header)?;
-        let opaque = || self.root.get_xattr(&found.path, Links::Keep, OsStr::new(OVERLAY_OPAQUE));
+        let opaque = || self.root.get_xattr(&found.path, Links::Keep, OsStr::new(opaque_mark()));
         if self.whiteouts == Whiteouts::Overlay && opaque()?.as_deref() == Some(b"y") {
             self.mark(&found.path.join("x"), OPAQUE, None)?;
         }

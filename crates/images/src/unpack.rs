@@ -14,6 +14,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 
+pub use gantry_linux::mount::opaque_mark;
 use gantry_linux::root::{self, FileTime, Owner, Root, RootError};
 use gantry_linux::userns::{self, Shift};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, Timespec, Timestamps};
@@ -25,8 +26,6 @@ use crate::tarball::{Entry, Kind, TarError, TarReader};
 pub const WHITEOUT: &[u8] = b".wh.";
 /// A file that hides everything that the layers below have in its folder.
 pub const OPAQUE: &[u8] = b".wh..wh..opq";
-/// The attribute by which overlayfs knows an opaque folder.
-pub const OVERLAY_OPAQUE: &str = "trusted.overlay.opaque";
 
 /// Bounds on what one archive may make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -252,6 +251,8 @@ impl Unpacker<'_> {
             Kind::File => self.file(at, entry, archive),
             Kind::HardLink => self.hard_link(at, entry),
             Kind::Symlink => self.symlink(at, entry),
+            // Only root of the host can make them. A container gets its devices from the runtime.
+            Kind::CharDevice | Kind::BlockDevice if !userns::is_hosts() => Ok(()),
             Kind::CharDevice => self.node(at, entry, FileType::CharacterDevice),
             Kind::BlockDevice => self.node(at, entry, FileType::BlockDevice),
             Kind::Fifo => self.node(at, entry, FileType::Fifo),
@@ -614,7 +615,10 @@ fn copy<R: BufRead>(
 /// Owner, then attributes (chown clears security.capability), then the mode (chown clears set-user-id).
 fn describe(fd: BorrowedFd<'_>, entry: &Entry, path: &Path) -> Result<()> {
     let (uid, gid) = (rustix::fs::Uid::from_raw(entry.uid), rustix::fs::Gid::from_raw(entry.gid));
-    rustix::fs::fchown(fd, Some(uid), Some(gid)).map_err(refused("change owner of", path))?;
+    rustix::fs::fchown(fd, Some(uid), Some(gid)).map_err(|error| match error {
+        Errno::INVAL => refused("find ids in /etc/subuid and /etc/subgid for the owner of", path)(error),
+        _ => refused("change owner of", path)(error),
+    })?;
     for (name, value) in entry.xattrs.iter().filter(|(name, _)| wanted(name)) {
         let result =
             rustix::fs::fsetxattr(fd, OsStr::from_bytes(name), value, rustix::fs::XattrFlags::empty());
@@ -624,7 +628,7 @@ fn describe(fd: BorrowedFd<'_>, entry: &Entry, path: &Path) -> Result<()> {
 }
 
 /// overlayfs's own attributes would let an archive redirect or hide content of other layers.
-fn wanted(name: &[u8]) -> bool {
+pub(crate) fn wanted(name: &[u8]) -> bool {
     !name.starts_with(b"trusted.overlay.") && !name.starts_with(b"user.overlay.")
 }
 
@@ -644,7 +648,7 @@ fn tolerate(result: io::Result<()>, name: &[u8], path: &Path) -> Result<()> {
 }
 
 fn set_opaque(fd: BorrowedFd<'_>, path: &Path) -> Result<()> {
-    rustix::fs::fsetxattr(fd, OVERLAY_OPAQUE, b"y", rustix::fs::XattrFlags::empty())
+    rustix::fs::fsetxattr(fd, opaque_mark(), b"y", rustix::fs::XattrFlags::empty())
         .map_err(refused("make opaque", path))
 }
 

@@ -159,7 +159,7 @@ impl Networks {
         }
         self.change_ports(firewall::replace_ports(self.host.table(), &change.gone, &change.new))?;
         host::forget_connections(&self.host, Vec::new(), &change.new);
-        Ok(())
+        self.forward_ports()
     }
 
     /// Marks the sandbox as complete. From now on, changes of rules and names apply to it too.
@@ -456,6 +456,7 @@ impl Networks {
         let mut failure = None;
         if !ports.is_empty() {
             failure = self.change_ports(firewall::delete_ports(self.host.table(), &ports)).err();
+            failure = self.forward_ports().err().or(failure);
         }
         failure = self.unplug(&record).err().or(failure);
         failure = netns::delete(&self.store.netns(id)).err().map(NetworkError::from).or(failure);

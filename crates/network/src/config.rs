@@ -30,6 +30,15 @@ pub struct DefaultBridge {
     pub options: BTreeMap<String, String>,
 }
 
+/// A node that has a network namespace of its own, because its daemon may not change the host's.
+#[derive(Debug, Clone)]
+pub struct Apart {
+    /// The path of the namespace.
+    pub netns: PathBuf,
+    /// Command that starts the process which brings published ports there ([`crate::forwarder`]).
+    pub forwarder: Vec<OsString>,
+}
+
 /// Configuration of [`crate::Networks`].
 #[derive(Debug, Clone)]
 pub struct NetworkConfig {
@@ -56,6 +65,8 @@ pub struct NetworkConfig {
     pub resolver: Option<Vec<OsString>>,
     /// The plug-ins of the node.
     pub plugins: gantry_plugin::Plugins,
+    /// `None`: the node's namespace is that of the caller.
+    pub apart: Option<Apart>,
 }
 
 impl NetworkConfig {
@@ -83,6 +94,7 @@ impl NetworkConfig {
             table: "gantry".to_owned(),
             resolver: None,
             plugins: gantry_plugin::Plugins::default(),
+            apart: None,
         }
     }
 }

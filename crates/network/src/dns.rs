@@ -214,7 +214,7 @@ impl Dns {
     fn connect(&self, networks: &Networks) -> Result<Vec<String>> {
         let Some(resolver) = &self.resolver else { return Ok(Vec::new()) };
         let inside = |error: NetworkError| io::Error::other(crate::chain(&error));
-        let started = resolver.start(|command| networks.host.run(|| command.spawn()).map_err(inside)?);
+        let started = resolver.start(|command| networks.outside(|| command.spawn()).map_err(inside)?);
         started.map_err(|error| NetworkError::Resolver { act: error.act, source: error.source })?;
         match self.ask(&Request::Sandboxes, &[])? {
             Reply::Sandboxes(sandboxes) => Ok(sandboxes),

@@ -50,7 +50,7 @@ impl Networks {
         let Some(way) = way_in(inner, record) else { return Ok(()) };
         for port in record.spec.publish.clone() {
             let host_ips = way.host_ips(&port);
-            for bound in self.host.run(|| inner.ports.take(&port, &host_ips))?? {
+            for bound in self.outside(|| inner.ports.take(&port, &host_ips))?? {
                 let Some(target) = way.to(IpFamily::of(bound.host_ip)) else { continue };
                 record.ports.push(PortRecord { bound, target });
             }

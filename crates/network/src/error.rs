@@ -163,6 +163,15 @@ pub enum NetworkError {
         #[source]
         source: io::Error,
     },
+    /// The forwarder process failed.
+    #[error("forwarder of published ports: {act}")]
+    Forwarder {
+        /// The failed action.
+        act: &'static str,
+        /// Cause.
+        #[source]
+        source: io::Error,
+    },
     /// The kernel returned no random bytes.
     #[error("draw a random id")]
     Random(#[source] io::Error),
@@ -196,6 +205,7 @@ impl NetworkError {
             | Self::Format { .. }
             | Self::Resolver { .. }
             | Self::Plugin(_)
+            | Self::Forwarder { .. }
             | Self::Random(_) => ErrorKind::Internal,
         }
     }

@@ -30,6 +30,7 @@ pub mod drivers;
 mod endpoint;
 pub mod error;
 pub mod firewall;
+pub mod forwarder;
 mod gate;
 pub mod host;
 pub mod ipam;
@@ -46,7 +47,7 @@ mod spread;
 pub mod store;
 pub mod text;
 
-pub use config::{AddressPool, DefaultBridge, NetworkConfig};
+pub use config::{AddressPool, Apart, DefaultBridge, NetworkConfig};
 pub use error::{ErrorKind, NetworkError};
 pub use ipam::Kept;
 pub use local::Member;

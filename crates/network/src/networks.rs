@@ -29,6 +29,7 @@ pub struct Networks {
     pub(crate) store: Store,
     pub(crate) host: Host,
     pub(crate) dns: Dns,
+    pub(crate) forwarder: Option<crate::forwarder::Forwarder>,
     pub(crate) overlay: Overlay,
     pub(crate) probes: crate::probe::Probes,
     inner: Mutex<Inner>,
@@ -93,10 +94,14 @@ impl Networks {
     /// be repeated at any time.
     pub fn open(config: NetworkConfig) -> Result<Arc<Self>> {
         let store = Store::open(&config.state_dir, &config.run_dir)?;
-        let host = Host::open(&config.table)?;
+        let host = match &config.apart {
+            Some(apart) => NetNs::open(&apart.netns)?.run(|| Host::open(&config.table))??,
+            None => Host::open(&config.table)?,
+        };
         host.enable_forwarding()?;
         let networks = Arc::new(Self {
             dns: Dns::new(&config),
+            forwarder: crate::forwarder::Forwarder::new(&config),
             overlay: Overlay::new(&config),
             probes: crate::probe::Probes::default(),
             config,
@@ -108,6 +113,7 @@ impl Networks {
             definitions: Mutex::default(),
         });
         networks.recover()?;
+        networks.begin_forwarding()?;
         networks.warn_of_dropping_chains();
         networks.dns.watch(Arc::downgrade(&networks));
         crate::probe::start(Arc::downgrade(&networks));
@@ -124,6 +130,7 @@ impl Networks {
     pub fn shutdown(&self) {
         if self.lock().sandboxes.is_empty() {
             self.dns.end();
+            self.forwarder.iter().for_each(crate::forwarder::Forwarder::end);
         }
     }
 
@@ -159,6 +166,11 @@ impl Networks {
         failure = self.host.remove_table().err().or(failure);
         self.dns.end();
         failure.map_or(Ok(()), Err)
+    }
+
+    /// Runs `f` in the namespace in which clients look for published ports.
+    pub(crate) fn outside<T: Send>(&self, f: impl FnOnce() -> T + Send) -> Result<T> {
+        if self.config.apart.is_some() { Ok(f()) } else { self.host.run(f) }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -257,7 +269,7 @@ impl Networks {
                 }
             }
             let ports = &mut inner.ports;
-            self.host.run(|| record.ports.iter().for_each(|port| ports.retake(&port.bound)))?;
+            self.outside(|| record.ports.iter().for_each(|port| ports.retake(&port.bound)))?;
             // A process that was killed while a container left a network may not have updated its ports.
             let before = record.ports.clone();
             if let Err(error) = self.settle_ports(&mut inner, &mut record) {

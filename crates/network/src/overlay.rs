@@ -295,13 +295,15 @@ impl Networks {
             ports.iter().map(|port| (port.protocol, port.published, port.host_ip)).collect();
         let mut inner = self.lock();
         let ports = &mut inner.ports;
-        self.host.run(|| ports.hold_ingress(&wanted))
+        self.outside(|| ports.hold_ingress(&wanted))?;
+        drop(inner);
+        self.forward_ports()
     }
 
     /// Fails if a container or a process of this node already answers at a port that is to join the routing mesh.
     pub fn check_mesh_port(&self, protocol: Transport, port: u16, host_ip: Option<IpAddr>) -> Result<()> {
         let inner = self.lock();
-        self.host.run(|| inner.ports.check_ingress(protocol, port, host_ip))?
+        self.outside(|| inner.ports.check_ingress(protocol, port, host_ip))?
     }
 
     /// The ports of the routing mesh at which this node answers for a container with one of these addresses.

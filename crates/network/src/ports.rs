@@ -1,6 +1,7 @@
 //! Host ports. While the daemon runs, a bound socket holds each published port, so that no process of the
 //! host can take it. If a process already has the port, that is noticed at once. The sockets carry no
-//! traffic, because nftables translates packets before they reach them.
+//! traffic, because nftables translates packets before they reach them. Only a node that is apart has them served
+//! ([`crate::forwarder`]).
 
 use crate::error::{NetworkError, Result};
 use crate::sandbox::{BoundPort, PortSpec};
@@ -136,6 +137,25 @@ impl Ports {
         Ok(())
     }
 
+    /// The addresses at which ports of the mesh are held.
+    pub(crate) fn meshed(&self) -> impl Iterator<Item = (Transport, SocketAddr)> {
+        let all = |&(protocol, port, host_ip): &IngressKey| {
+            places(host_ip).into_iter().map(move |ip| (protocol, SocketAddr::new(ip, port)))
+        };
+        self.ingress.keys().flat_map(all)
+    }
+
+    /// A socket of a held port. It is a new one if somebody else had the port when it was taken again.
+    pub(crate) fn socket(&self, protocol: Transport, at: SocketAddr) -> std::io::Result<OwnedFd> {
+        let is_it = |socket: &&OwnedFd| rustix::net::getsockname(socket).is_ok_and(|name| name == at.into());
+        let meshed = self.ingress.iter().filter(|(key, _)| key.0 == protocol).flat_map(|(_, all)| all);
+        let own = self.held.get(&(protocol, at.port(), at.ip())).into_iter().flatten();
+        match own.chain(meshed.filter(is_it)).next() {
+            Some(socket) => socket.try_clone(),
+            None => Ok(hold(at.ip(), at.port(), protocol)?.0.ok_or(Errno::PROTONOSUPPORT)?),
+        }
+    }
+
     fn take_one(&mut self, ip: IpAddr, port: u16, protocol: Transport) -> Result<u16> {
         let address = || SocketAddr::new(ip, port).to_string();
         let allocated = || NetworkError::PortAllocated { address: address() };
@@ -147,7 +167,13 @@ impl Ports {
             protocol: protocol.to_string(),
             source: errno.into(),
         };
-        let (socket, got) = hold(ip, port, protocol).map_err(fail)?;
+        let (socket, got) = hold(ip, port, protocol).map_err(|errno| match errno {
+            Errno::ACCESS => NetworkError::Refused(format!(
+                "publish {}: without root, ports begin at the host's net.ipv4.ip_unprivileged_port_start",
+                address()
+            )),
+            _ => fail(errno),
+        })?;
         self.held.insert((protocol, got, ip), socket);
         Ok(got)
     }

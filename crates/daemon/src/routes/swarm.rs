@@ -99,7 +99,16 @@ fn resolve(text: &str) -> Result<String, ApiError> {
     Ok(port.map_or_else(|| address.to_string(), |port| format!("{address}:{port}")))
 }
 
+/// Refuses a cluster with other nodes if their packets could not get here.
+fn need_root(daemon: &Daemon, act: &str) -> Result<(), ApiError> {
+    let why = "overlay networks between nodes need root, and this daemon has none; `gantry up` works alone";
+    if daemon.settings.isolation.is_rootless { Err(ApiError::bad_request(format!("{act}: {why}"))) } else { Ok(()) }
+}
+
 async fn init(daemon: Shared, Json(body): Json<InitBody>) -> Reply {
+    if !body.alone {
+        need_root(&daemon, "make a swarm")?;
+    }
     let mut advertise_addr = resolve(&body.advertise_addr)?;
     if advertise_addr.is_empty()
         && let Some(address) = daemon.settings.default_addr
@@ -153,6 +162,7 @@ fn with_defaults(mut spec: SwarmSpec) -> SwarmSpec {
 }
 
 async fn join(daemon: Shared, Json(body): Json<JoinBody>) -> Reply {
+    need_root(&daemon, "join a swarm")?;
     let mut advertise_addr = resolve(&body.advertise_addr)?;
     if advertise_addr.is_empty()
         && let Some(address) = daemon.settings.default_addr

@@ -50,7 +50,7 @@ const ROWS: &[Row] = &[
     ("raw-logs", &["*"], ""),
     ("resolv-conf", &["/etc/resolv.conf"], "containers follow the node's /etc/resolv.conf"),
     ("restart", &["*"], ""),
-    ("rootless", &["false"], "the daemon runs as root"),
+    ("rootless", &["false"], "the daemon does without root when an ordinary user starts it"),
     ("selinux-enabled", &["false"], "containers get no SELinux labels"),
     ("shutdown-timeout", &[], "containers are not stopped with the daemon"),
     ("storage-driver", &["overlay2", "overlayfs"], "layers are folders that overlayfs joins"),

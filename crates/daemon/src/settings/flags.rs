@@ -7,6 +7,7 @@ pub const USAGE: &str = "\
 Usage: gantry daemon [FLAGS]
 
 Runs the node daemon: the Docker Engine API over containers, images, networks and the cluster.
+An ordinary user gets one without root, in the folders of XDG_DATA_HOME and XDG_RUNTIME_DIR (docs/isolation.md).
 
 Where it keeps things
       --data-root DIR              Durable state (default /var/lib/gantry)

@@ -1,7 +1,9 @@
 //! What tasks can reserve on this node, and what keeps containers apart.
 
-use super::{SettingsError, bad};
+use super::{CGROUP_PARENT, Settings, SettingsError, bad};
+use crate::rootless;
 use gantry_model::service::GenericResource;
+use std::path::PathBuf;
 
 /// These settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -10,6 +12,49 @@ pub struct Isolation {
     pub resources: Vec<GenericResource>,
     /// Whose subordinate ids containers get: `default`, `user` or `user:group`.
     pub remap: Option<String>,
+    /// Whether an ordinary user runs the daemon.
+    pub is_rootless: bool,
+}
+
+/// A folder by the XDG Base Directory Specification, which ignores relative paths.
+fn folder(variable: &str) -> Option<PathBuf> {
+    std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute())
+}
+
+fn runtime_folder() -> PathBuf {
+    folder("XDG_RUNTIME_DIR").unwrap_or_else(|| format!("/run/user/{}", rustix::process::geteuid().as_raw()).into())
+}
+
+impl Settings {
+    /// The defaults for the user of this process.
+    pub(super) fn of_this_user() -> Self {
+        let mut settings = Self::default();
+        if !rustix::process::geteuid().is_root() {
+            let home = || std::env::home_dir().unwrap_or_default().join(".local/share");
+            settings.data_root = folder("XDG_DATA_HOME").unwrap_or_else(home).join("gantry");
+            settings.run_root = runtime_folder().join("gantry");
+            settings.isolation.is_rootless = true;
+            if let Some(delegated) = rootless::delegated_cgroup() {
+                settings.cgroup_parent = format!("{delegated}/{CGROUP_PARENT}");
+            }
+        }
+        settings
+    }
+
+    /// Where the API is served if no setting says it.
+    pub(super) fn usual_socket(&self) -> PathBuf {
+        if self.isolation.is_rootless { runtime_folder() } else { "/run".into() }.join("gantry.sock")
+    }
+
+    /// The folder of the keeper, if the daemon needs one.
+    pub fn rootless(&self) -> Option<rootless::Folder> {
+        self.isolation.is_rootless.then(|| rootless::Folder::of(&self.run_root))
+    }
+
+    /// Whether containers get cgroups. Root's usual place is closed to others.
+    pub fn has_cgroups(&self) -> bool {
+        !self.isolation.is_rootless || self.cgroup_parent != CGROUP_PARENT
+    }
 }
 
 impl Isolation {
@@ -17,6 +62,10 @@ impl Isolation {
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "node-generic-resources" => value.split(',').try_for_each(|one| self.offer(name, one))?,
+            "rootless" if self.is_rootless => {}
+            "userns-remap" if self.is_rootless && !value.is_empty() => {
+                return Err(bad(name, value, "nothing, because this daemon has no root"));
+            }
             "userns-remap" => self.remap = (!value.is_empty()).then(|| value.to_owned()),
             _ => return Ok(false),
         }

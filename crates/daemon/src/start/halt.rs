@@ -14,6 +14,9 @@ use gantry_model::container::{ContainerStatus, NetworkMode};
 
 /// Stops the containers, and takes their networks out of the kernel.
 pub fn run(settings: Settings) -> Result<(), StartError> {
+    if let Some(folder) = settings.rootless() {
+        folder.enter()?;
+    }
     on_threads(async {
         let _lock = DataLock::claim(&settings.data_root)?;
         let config = EngineConfig { restarts: false, ..parts::engine_config(&settings, "")? };
@@ -26,7 +29,9 @@ pub fn run(settings: Settings) -> Result<(), StartError> {
         }
         blocking("taking the networks down", move || networks.take_down())
             .await?
-            .map_err(StartError::Networks)
+            .map_err(StartError::Networks)?;
+        settings.rootless().iter().for_each(crate::rootless::Folder::dismiss);
+        Ok(())
     })
 }
 

@@ -6,7 +6,7 @@ use gantry_cluster::Timing;
 use gantry_engine::{EngineConfig, RuntimeEntry, RuntimeKind, ids};
 use gantry_model::container::{Dns, Ulimit};
 use gantry_model::overlay::{IpFamily, Subnet};
-use gantry_network::{AddressPool, NetworkConfig};
+use gantry_network::{AddressPool, Apart, NetworkConfig};
 use gantry_plugin::PluginsConfig;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -67,6 +67,7 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
     if !settings.device_folders.is_empty() {
         config.device_folders.clone_from(&settings.device_folders);
     }
+    config.has_cgroups = settings.has_cgroups();
     config.remap = settings.isolation.remap.as_deref().map(ids::remap).transpose().map_err(StartError::Remap)?;
     config.default_stop_timeout = settings.stop_timeout.unwrap_or(config.default_stop_timeout);
     Ok(config)
@@ -143,6 +144,10 @@ pub(super) fn network_config(settings: &Settings) -> Result<NetworkConfig, Start
     if let Some(table) = &settings.nft_table {
         config.table.clone_from(table);
     }
+    config.apart = settings.rootless().map(|folder| Apart {
+        netns: folder.netns(),
+        forwarder: vec![own.clone().into_os_string(), OsString::from("forwarder")],
+    });
     config.resolver = Some(vec![own.into_os_string(), OsString::from("resolver")]);
     Ok(config)
 }
@@ -175,7 +180,7 @@ fn find_runtime() -> Result<PathBuf, StartError> {
 }
 
 /// Finds a program in PATH. Also looks in /usr/sbin, which a service's PATH often lacks.
-fn in_path(name: &str) -> Option<PathBuf> {
+pub(crate) fn in_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
     folders.map(|folder| folder.join(name)).find(|path| path.is_file())

@@ -363,6 +363,7 @@ impl Containers {
         let mut changed = container.record().clone();
         changed.spec.resources = limits::updated(&changed.spec.resources, &update.resources);
         limits::check(&changed.spec.resources, &limits::Available::of_this_host())?;
+        self.check_cgroups(&changed.spec.resources)?;
         if let Some(policy) = update.restart {
             if changed.spec.auto_remove && policy != RestartPolicy::No {
                 return Err(Error::Conflict(
@@ -373,7 +374,7 @@ impl Containers {
             changed.spec.restart = policy;
         }
         changed.spec.program.stop_timeout = update.stop_timeout.or(changed.spec.program.stop_timeout);
-        if let Some(run) = container.run() {
+        if let Some(run) = container.run().filter(|_| self.context.config.has_cgroups) {
             let resources = limits::to_oci(&changed.spec.resources)?;
             let path = self.cgroup_of(&container);
             match blocking("updating limits", move || devices::apply(&path, &resources)).await {

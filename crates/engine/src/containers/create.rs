@@ -237,7 +237,15 @@ impl Containers {
             spec.log.driver.clone_from(&config.default_log_driver);
         }
         warnings.extend(limits::settle(&mut spec.resources, crate::devices::unified_cgroups()));
-        Ok(())
+        self.check_cgroups(&spec.resources)
+    }
+
+    /// Refuses limits that nothing would enforce.
+    pub(super) fn check_cgroups(&self, resources: &Resources) -> Result<()> {
+        if self.context.config.has_cgroups || limits::to_oci(resources)? == Default::default() {
+            return Ok(());
+        }
+        self.context.need_cgroups("limit the resources of a container")
     }
 
     /// Finds a container that a create request refers to. If it does not exist, the error is a bad parameter:

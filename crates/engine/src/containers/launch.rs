@@ -138,8 +138,9 @@ impl Containers {
         let around = self.surroundings(container, &record, &network)?;
         let mut spec = spec::build(&record, &around)?;
         self.give_devices(&record, &dir, &mut spec)?;
-        if let Some(users) = &users {
-            self.shift(&record, &around, users, &mut spec)?;
+        match &users {
+            Some(users) => self.shift(&record, &around, users, &mut spec)?,
+            None => spec::users::fit_to_own(&mut spec),
         }
         let config = serde_json::to_vec(&spec).map_err(|source| Error::Document {
             act: format!("write the OCI configuration of {}", container.id.short()),
@@ -231,6 +232,7 @@ impl Containers {
 
     /// Freezes all processes of a container. Returns [`Error::NotRunning`] if it has ended meanwhile.
     pub(crate) async fn freeze(&self, container: &Container) -> Result<()> {
+        self.context.need_cgroups("pause a container")?;
         self.set_frozen(container, true).await
     }
 

@@ -27,6 +27,7 @@ impl Containers {
         if container.run().is_none() {
             return Err(Error::NotRunning(container.id.to_string()));
         }
+        self.context.need_cgroups("list the processes of a container")?;
         let columns = ps::columns(arguments)?;
         let path = self.cgroup_of(&container);
         let processes = blocking("listing processes", move || {
@@ -115,7 +116,7 @@ impl Containers {
             }
         };
         let operation = container.operation.lock().await;
-        let mut frozen = request.pause && container.status() == ContainerStatus::Running;
+        let mut frozen = request.pause && self.context.config.has_cgroups && container.status() == ContainerStatus::Running;
         if frozen {
             match self.freeze(&container).await {
                 Err(Error::NotRunning(_)) => frozen = false,

@@ -353,7 +353,7 @@ impl Processes {
             capabilities: Some(defaults::capability_sets(&capabilities)),
             rlimits: limits::rlimits(&record.spec.resources.ulimits, &self.context.config.default_ulimits)?,
             no_new_privileges: options.no_new_privileges.unwrap_or(false) && !exec.privileged,
-            oom_score_adj: Some(record.spec.oom_score_adj),
+            oom_score_adj: Some(spec::users::oom_score(record.spec.oom_score_adj)),
             ..oci::Process::default()
         })
     }

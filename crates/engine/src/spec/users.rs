@@ -2,7 +2,7 @@
 
 use crate::devices;
 use gantry_linux::namespace::IdRange;
-use gantry_linux::userns::Shift;
+use gantry_linux::userns::{self, Shift};
 use gantry_runtime::oci;
 use std::path::PathBuf;
 
@@ -21,7 +21,7 @@ pub(crate) fn enter(config: &mut oci::Spec, shift: &Shift, path: PathBuf) {
 }
 
 /// Fits a configuration to a user namespace with these groups.
-pub(crate) fn fit(config: &mut oci::Spec, gids: &[IdRange]) {
+fn fit(config: &mut oci::Spec, gids: &[IdRange]) {
     let linux = config.linux.get_or_insert_default();
     // The kernel accepts only groups that exist there, and compares what they are outside.
     if let Some(range) = linux.sysctl.get_mut(PING).filter(|range| *range == ALL_GROUPS) {
@@ -36,4 +36,23 @@ pub(crate) fn fit(config: &mut oci::Spec, gids: &[IdRange]) {
             config.mounts.push(super::mounts::bind(&device.path, &source, &["bind"]));
         }
     }
+}
+
+/// Fits a configuration to the user namespace in which the engine itself runs.
+pub(crate) fn fit_to_own(config: &mut oci::Spec) {
+    if userns::is_hosts() {
+        return;
+    }
+    let text = std::fs::read_to_string("/proc/self/gid_map").unwrap_or_default();
+    let range = |line: &str| {
+        let mut numbers = line.split_whitespace().map(|word| word.parse().ok());
+        Some((numbers.next()??, numbers.next()??, numbers.next()??))
+    };
+    fit(config, &text.lines().filter_map(range).collect::<Vec<_>>());
+}
+
+/// The score that a process can get. Only root of the host can go below its own, and systemd raises that of users' services.
+pub(crate) fn oom_score(asked: i32) -> i32 {
+    let own = || std::fs::read_to_string("/proc/self/oom_score_adj").ok()?.trim().parse().ok();
+    if userns::is_hosts() { asked } else { own().map_or(asked, |own: i32| own.max(asked)) }
 }

@@ -13,7 +13,11 @@ use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 /// The attribute of a layer's own folder that says that there are links in it.
-const MARK: &str = "trusted.gantry.links";
+fn mark() -> &'static str {
+    // An engine without root borrows from overlayfs, whose attributes no container sees.
+    if gantry_linux::userns::is_hosts() { "trusted.gantry.links" } else { "user.overlay.gantry-links" }
+}
+
 /// So many files of a step are copied before links are made.
 const FEW: usize = 256;
 /// A file of this size is worth a link always.
@@ -45,7 +49,7 @@ pub(super) struct Links {
 impl Links {
     pub fn new(image: &Tree) -> Result<Links, TreeError> {
         let below = image.root().identities()?.into_iter().collect();
-        let is_taken = image.root().is_marked(MARK);
+        let is_taken = image.root().is_marked(mark());
         Ok(Links {
             layer: image.root().clone(),
             is_taken,
@@ -105,7 +109,7 @@ impl Links {
         if !self.is_marked
             && let Some(top) = self.layer.top()
         {
-            rustix::fs::fsetxattr(top, MARK, b"y", XattrFlags::empty())?;
+            rustix::fs::fsetxattr(top, mark(), b"y", XattrFlags::empty())?;
             self.is_marked = true;
         }
         Ok(())

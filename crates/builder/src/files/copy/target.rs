@@ -3,7 +3,7 @@
 use super::{CopyError, Result};
 use crate::files::attributes::{Attributes, modified, open_folder, times};
 use crate::files::tree::{End, Entry, Folder, Place};
-use gantry_images::unpack::OVERLAY_OPAQUE;
+use gantry_images::unpack::opaque_mark;
 use gantry_linux::root::FileTime;
 use rustix::fs::{AtFlags, FileType, Mode, XattrFlags};
 use rustix::io::Errno;
@@ -211,5 +211,5 @@ impl Target {
 }
 
 fn set_opaque(fd: &OwnedFd) -> io::Result<()> {
-    Ok(rustix::fs::fsetxattr(fd, OVERLAY_OPAQUE, b"y", XattrFlags::empty())?)
+    Ok(rustix::fs::fsetxattr(fd, opaque_mark(), b"y", XattrFlags::empty())?)
 }

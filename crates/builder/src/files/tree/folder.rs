@@ -2,7 +2,7 @@
 
 use super::{Origin, Result, Rules, TreeError};
 use gantry_dockerfile::ignore;
-use gantry_images::unpack::{OVERLAY_OPAQUE, is_overlay_whiteout};
+use gantry_images::unpack::{opaque_mark, is_overlay_whiteout};
 use gantry_linux::root;
 use gantry_model::digest::Digest;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
@@ -361,5 +361,5 @@ pub fn carries(name: &OsStr) -> bool {
 
 fn is_opaque(fd: BorrowedFd<'_>) -> bool {
     let mut value = [0u8; 8];
-    rustix::fs::fgetxattr(fd, OVERLAY_OPAQUE, &mut value[..]).is_ok_and(|length| &value[..length] == b"y")
+    rustix::fs::fgetxattr(fd, opaque_mark(), &mut value[..]).is_ok_and(|length| &value[..length] == b"y")
 }

@@ -20,7 +20,7 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
     let host = &daemon.host;
     let settings = &daemon.settings;
     let (nfd, threads) = host::own_use();
-    let has = host::has_controller;
+    let has = |controller| settings.has_cgroups() && host::has_controller(controller);
     let commit = || Commit { id: VERSION.to_owned() };
     let answer = InfoResponse {
         id: daemon.id.clone(),
@@ -33,20 +33,20 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
         driver_status: driver_status(),
         plugins: plugins(&daemon),
         memory_limit: has("memory"),
-        swap_limit: swap_limit(),
+        swap_limit: settings.has_cgroups() && swap_limit(),
         cpu_cfs_period: has("cpu"),
         cpu_cfs_quota: has("cpu"),
         cpu_shares: has("cpu"),
         cpu_set: has("cpuset"),
         pids_limit: has("pids"),
-        ipv4_forwarding: host::forwarding(),
+        ipv4_forwarding: settings.isolation.is_rootless || host::forwarding(),
         debug: matches!(settings.log_level.as_str(), "debug" | "trace"),
         nfd,
         n_goroutines: threads,
         oom_kill_disable: host.cgroup_version == 1,
         system_time: gantry_api::time::format(Timestamp::now()),
         logging_driver: daemon.engine.config().default_log_driver.clone(),
-        cgroup_driver: "cgroupfs".to_owned(),
+        cgroup_driver: if settings.has_cgroups() { "cgroupfs" } else { "none" }.to_owned(),
         cgroup_version: host.cgroup_version.to_string(),
         n_events_listener: daemon.listeners.load(Ordering::Relaxed),
         kernel_version: host.kernel.clone(),
@@ -106,6 +106,7 @@ fn security_options(daemon: &Daemon) -> Vec<String> {
     let all = [
         ("seccomp,profile=builtin", true),
         ("userns", config.remap.is_some()),
+        ("rootless", daemon.settings.isolation.is_rootless),
         ("cgroupns", true),
     ];
     all.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| format!("name={name}")).collect()

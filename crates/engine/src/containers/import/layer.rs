@@ -61,7 +61,7 @@ fn attributes(source: &Root, target: &Root, path: &Path, stat: &Stat) -> Result<
     for name in source.list_xattrs(path, Links::Keep)? {
         // overlayfs's other marks refer to the inodes of the other engine, and SELinux's labels belong to the host.
         let is_foreign =
-            name.as_bytes().starts_with(b"trusted.overlay.") && name != gantry_images::unpack::OVERLAY_OPAQUE;
+            name.as_bytes().starts_with(b"trusted.overlay.") && name != gantry_images::unpack::opaque_mark();
         if let Some(value) =
             source.get_xattr(path, Links::Keep, &name)?.filter(|_| !is_foreign && name != "security.selinux")
         {

@@ -1,0 +1,185 @@
+//! The daemon of an ordinary user: it becomes root of a user namespace, with a mount namespace of its own.
+//!
+//! Both belong to the [`keeper`], so the next daemon finds them, with the containers in them. The daemon stays in the host's
+//! network, where it reaches registries and binds ports. Bridges and rules are in another namespace, which pasta connects.
+
+pub mod keeper;
+
+use gantry_engine::ids;
+use gantry_linux::namespace::{self, Namespaces};
+use gantry_linux::{process, userns};
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// Why the daemon can't do without root.
+#[derive(Debug, thiserror::Error)]
+pub enum RootlessError {
+    /// The user has no subordinate ids.
+    #[error(transparent)]
+    Ids(#[from] gantry_engine::Error),
+    /// A program is missing.
+    #[error("{0} is not in PATH (Debian package {1})")]
+    Missing(&'static str, &'static str),
+    /// A program has failed.
+    #[error("{0}: {1}")]
+    Program(&'static str, String),
+    /// Somebody else could put namespaces there.
+    #[error("use {}: it must belong to this user, and be closed to others", .0.display())]
+    Foreign(PathBuf),
+    /// The kernel or a file refused.
+    #[error("{act}")]
+    System {
+        /// The failed action.
+        act: String,
+        /// The cause.
+        #[source]
+        source: io::Error,
+    },
+}
+
+type Result<T> = std::result::Result<T, RootlessError>;
+
+fn failed<E: Into<io::Error>>(act: impl Into<String>) -> impl FnOnce(E) -> RootlessError {
+    move |source| RootlessError::System { act: act.into(), source: source.into() }
+}
+
+/// The keeper's folder.
+#[derive(Debug, Clone)]
+pub struct Folder(PathBuf);
+
+impl Folder {
+    /// That of a daemon with this run folder.
+    pub fn of(run_root: &Path) -> Self {
+        Self(run_root.join("rootless"))
+    }
+
+    /// Where the node's network namespace is mounted.
+    pub fn netns(&self) -> PathBuf {
+        self.0.join("netns")
+    }
+
+    /// The file with the keeper's id and start time. The keeper ends without it.
+    fn note(&self) -> PathBuf {
+        self.0.join("keeper")
+    }
+
+    /// pasta writes its id there when it is ready.
+    fn pasta(&self) -> PathBuf {
+        self.0.join("pasta.pid")
+    }
+
+    fn log(&self) -> PathBuf {
+        self.0.join("pasta.log")
+    }
+
+    /// Why containers can't reach anything outside now.
+    pub fn trouble(&self) -> Option<String> {
+        let is_ready = self.pasta().metadata().is_ok_and(|file| file.len() > 0);
+        (!is_ready).then(|| format!("pasta does not run, so containers reach nothing outside: see {}", self.log().display()))
+    }
+
+    /// Lets the keeper end.
+    pub fn dismiss(&self) {
+        // Otherwise it stays for the next daemon.
+        let _ = std::fs::remove_file(self.note());
+    }
+
+    fn keeper(&self) -> Option<(i32, OwnedFd)> {
+        let note = std::fs::read_to_string(self.note()).ok()?;
+        let (pid, started) = note.split_once(' ')?;
+        let pid = pid.parse().ok()?;
+        let pidfd = process::pidfd(pid).ok()?;
+        // A keeper that has ended has no mount namespace, also before it is reaped.
+        let is_it = process::start_time(pid) == started.parse().ok() && namespace::inode(pid, Namespaces::MOUNT).is_ok();
+        is_it.then_some((pid, pidfd))
+    }
+
+    /// Makes it, and keeps other daemons out until the file is dropped.
+    fn lock(&self) -> Result<std::fs::File> {
+        let act = || format!("make the folder {}", self.0.display());
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0).map_err(failed(act()))?;
+        let folder = std::fs::File::open(&self.0).map_err(failed(act()))?;
+        let about = folder.metadata().map_err(failed(act()))?;
+        if about.uid() != rustix::process::geteuid().as_raw() || about.mode() & 0o022 != 0 {
+            return Err(RootlessError::Foreign(self.0.clone()));
+        }
+        rustix::fs::flock(&folder, rustix::fs::FlockOperation::LockExclusive).map_err(failed(act()))?;
+        Ok(folder)
+    }
+
+    /// Moves this process into the namespaces, which are made if there are none. It must have one thread.
+    pub fn enter(&self) -> Result<()> {
+        let _alone = self.lock()?;
+        let keeper = match self.keeper() {
+            Some((_, pidfd)) => pidfd,
+            None => self.start_keeper()?,
+        };
+        let here = std::env::current_dir();
+        namespace::join(keeper, Namespaces::USER | Namespaces::MOUNT).map_err(failed("join the keeper's namespaces"))?;
+        // The kernel has made `/` the working folder. The old one matters only for relative paths, which then fail.
+        let _ = here.and_then(std::env::set_current_dir);
+        Ok(())
+    }
+
+    fn start_keeper(&self) -> Result<OwnedFd> {
+        let [uids, gids] = own_ids()?;
+        crate::start::in_path("pasta").ok_or(RootlessError::Missing("pasta", "passt"))?;
+        let act = "start the keeper of the namespaces";
+        let mut command = Command::new(std::env::current_exe().map_err(failed(act))?);
+        command.arg("keeper").arg(std::path::absolute(&self.0).map_err(failed(act))?).current_dir("/");
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().map_err(failed(act))?;
+        let pipes = child.stdin.take().zip(child.stdout.take().map(BufReader::new));
+        let (mut orders, mut reports) = pipes.ok_or(io::ErrorKind::BrokenPipe).map_err(failed(act))?;
+        let mut hear = || {
+            let mut line = String::new();
+            reports.read_line(&mut line).map_err(failed(act))?;
+            match line.trim() {
+                keeper::DONE => Ok(()),
+                "" => Err(RootlessError::Program("keeper", "it ended without a word".to_owned())),
+                why => Err(RootlessError::Program("keeper", why.to_owned())),
+            }
+        };
+        let pid = child.id().cast_signed();
+        hear()?;
+        map("newuidmap", pid, &uids)?;
+        map("newgidmap", pid, &gids)?;
+        writeln!(orders, "{}", keeper::DONE).map_err(failed(act))?;
+        hear()?;
+        process::pidfd(pid).map_err(failed(act))
+    }
+}
+
+/// The user is root inside, and the subordinate ids follow.
+fn own_ids() -> Result<[Vec<namespace::IdRange>; 2]> {
+    let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let ranges = |own: u32, file| {
+        let more = ids::ranges_of(&uid.to_string(), (ids::USERS.0, file))?;
+        Ok::<_, RootlessError>(userns::stacked(std::iter::once((own, 1)).chain(more)))
+    };
+    Ok([ranges(uid, ids::USERS.1)?, ranges(gid, ids::GROUPS.1)?])
+}
+
+fn map(program: &'static str, pid: i32, ranges: &[namespace::IdRange]) -> Result<()> {
+    let path = crate::start::in_path(program).ok_or(RootlessError::Missing(program, "uidmap"))?;
+    let numbers = ranges.iter().flat_map(|&range| <[u32; 3]>::from(range)).map(|number| number.to_string());
+    let output = Command::new(path).arg(pid.to_string()).args(numbers).output();
+    let output = output.map_err(failed(format!("run {program}")))?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(RootlessError::Program(program, String::from_utf8_lossy(&output.stderr).trim().to_owned())),
+    }
+}
+
+/// The topmost cgroup above this process that belongs to its user. Only version 2 can be delegated safely.
+pub fn delegated_cgroup() -> Option<String> {
+    let text = std::fs::read_to_string("/proc/self/cgroup").ok()?;
+    let own = Path::new(text.lines().find_map(|line| line.strip_prefix("0::/"))?);
+    let is_ours = |group: &&Path| {
+        let file = Path::new("/sys/fs/cgroup").join(group).join("cgroup.subtree_control");
+        file.metadata().is_ok_and(|about| about.uid() == rustix::process::geteuid().as_raw())
+    };
+    Some(own.ancestors().take_while(is_ours).last()?.to_str()?.to_owned())
+}

@@ -1,0 +1,151 @@
+//! The forwarder's own process: it copies connections and datagrams.
+
+use super::{Forward, IDENTITY, Reply, Request};
+use gantry_helper::Service;
+use gantry_model::overlay::Transport;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ffi::OsString;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::process::ExitCode;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::runtime::Handle;
+use tokio::task::{JoinHandle, JoinSet};
+
+/// The most senders of datagrams at one port. Others are dropped, as by a full table of connections.
+const SENDERS: usize = 1024;
+/// A sender is forgotten when the container has not answered for so long.
+const SILENCE: Duration = Duration::from_secs(90);
+/// The longest datagram.
+const LONGEST: usize = 65_535;
+
+struct Relay {
+    runtime: Handle,
+    ports: Mutex<BTreeMap<Forward, JoinHandle<()>>>,
+}
+
+/// Runs the forwarder. `args` are the arguments after the command's name.
+pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
+    match run(args) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("gantry forwarder: {}", crate::chain(&error));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(args: impl Iterator<Item = OsString>) -> io::Result<()> {
+    let dir = gantry_helper::prepare(args).ok_or_else(|| io::Error::other("usage: forwarder --dir FOLDER"))?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let relay = Arc::new(Relay { runtime: runtime.handle().clone(), ports: Mutex::default() });
+    let serving = gantry_helper::serve(IDENTITY, &dir, relay).map_err(io::Error::other)?;
+    Ok(runtime.block_on(runtime.spawn_blocking(|| serving.until_unneeded()))?)
+}
+
+impl Service for Relay {
+    type Request = Request;
+    type Reply = Reply;
+
+    fn answer(&self, request: Request, mut fds: Vec<OwnedFd>) -> Reply {
+        let mut ports = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
+        match request {
+            Request::Keep(wanted) => {
+                let wanted: BTreeSet<Forward> = wanted.into_iter().collect();
+                for (_, task) in ports.extract_if(.., |forward, _| !wanted.contains(forward)) {
+                    task.abort();
+                    // The port must be free when the daemon gets the answer. The outcome is the abort.
+                    let _ = self.runtime.block_on(task);
+                }
+                Ok(wanted.into_iter().filter(|forward| !ports.contains_key(forward)).collect())
+            }
+            Request::Add(forward) => {
+                let socket = fds.pop().ok_or("no socket came with the port")?;
+                let task = self.begin(forward, socket).map_err(|error| format!("serve {}: {error}", forward.from))?;
+                ports.insert(forward, task);
+                Ok(Vec::new())
+            }
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.ports.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+}
+
+impl Relay {
+    fn begin(&self, forward: Forward, socket: OwnedFd) -> io::Result<JoinHandle<()>> {
+        let _inside = self.runtime.enter();
+        rustix::io::ioctl_fionbio(&socket, true)?;
+        if forward.protocol == Transport::Udp {
+            return Ok(tokio::spawn(datagrams(UdpSocket::from_std(socket.into())?, forward.to)));
+        }
+        // The kernel shortens this to its limit.
+        rustix::net::listen(&socket, i32::MAX)?;
+        Ok(tokio::spawn(connections(TcpListener::from_std(socket.into())?, forward.to)))
+    }
+}
+
+async fn connections(listener: TcpListener, to: SocketAddr) {
+    // They end with the port.
+    let mut open = JoinSet::new();
+    loop {
+        match listener.accept().await {
+            Ok((client, _)) => drop(open.spawn(copy(client, to))),
+            // There are no descriptors until other connections end.
+            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+        }
+        while open.try_join_next().is_some() {}
+    }
+}
+
+/// After an error, the client sees its connection end.
+async fn copy(mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
+    let mut server = TcpStream::connect(to).await?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    rustix::net::sockopt::set_socket_keepalive(&client, true)?;
+    tokio::io::copy_bidirectional_with_sizes(&mut client, &mut server, 32 << 10, 32 << 10).await.map(drop)
+}
+
+/// Each sender gets a socket of its own inside, by which the answers find their way back.
+async fn datagrams(port: UdpSocket, to: SocketAddr) {
+    let (port, mut buffer) = (Arc::new(port), vec![0; LONGEST]);
+    let mut senders: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
+    let mut answering = JoinSet::new();
+    loop {
+        let Ok((length, sender)) = port.recv_from(&mut buffer).await else { continue };
+        while let Some(Ok(silent)) = answering.try_join_next() {
+            senders.remove(&silent);
+        }
+        if !senders.contains_key(&sender) && senders.len() < SENDERS {
+            let Ok(inside) = connected(to).await.map(Arc::new) else { continue };
+            answering.spawn(answers(Arc::clone(&inside), Arc::downgrade(&port), sender));
+            senders.insert(sender, inside);
+        }
+        if let Some(inside) = senders.get(&sender) {
+            // Datagrams may be lost.
+            let _ = inside.send(&buffer[..length]).await;
+        }
+    }
+}
+
+async fn connected(to: SocketAddr) -> io::Result<UdpSocket> {
+    let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    socket.connect(to).await.map(|()| socket)
+}
+
+/// It does not keep the port open. Returns the sender.
+async fn answers(inside: Arc<UdpSocket>, port: Weak<UdpSocket>, sender: SocketAddr) -> SocketAddr {
+    let mut buffer = vec![0; LONGEST];
+    while let Ok(Ok(length)) = tokio::time::timeout(SILENCE, inside.recv(&mut buffer)).await {
+        let Some(port) = port.upgrade() else { break };
+        // Datagrams may be lost.
+        let _ = rustix::net::sendto(&*port, &buffer[..length], rustix::net::SendFlags::DONTWAIT, &sender);
+    }
+    sender
+}
