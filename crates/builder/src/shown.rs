@@ -43,7 +43,13 @@ impl Drop for Place {
 
 impl Shown {
     /// Mounts a tree, of which the process sees the part at `path`. `shift` has the ids of its user namespace. Blocks.
-    pub(crate) fn new(builder: &Builder, tree: &Tree, path: &str, is_writable: bool, shift: Option<&Shift>) -> Result<Shown> {
+    pub(crate) fn new(
+        builder: &Builder,
+        tree: &Tree,
+        path: &str,
+        is_writable: bool,
+        shift: Option<&Shift>,
+    ) -> Result<Shown> {
         let is_foreign = tree.origin() == Origin::Foreign;
         let draft = (is_writable || is_foreign).then(|| builder.inner.images.draft()).transpose()?;
         let mount = match &draft {
@@ -76,7 +82,11 @@ impl Shown {
 
 /// Mounts the layers of a tree over each other, and lets the draft take what is written. The engine shifts the owners
 /// of every mount but an overlay.
-fn join(tree: &Tree, draft: Option<&Draft>, shift: Option<&Shift>) -> std::result::Result<Detached, MountError> {
+fn join(
+    tree: &Tree,
+    draft: Option<&Draft>,
+    shift: Option<&Shift>,
+) -> std::result::Result<Detached, MountError> {
     let layers: Vec<_> = tree.root().descriptors().collect();
     // An overlay without an upper folder needs at least two lower ones.
     if let (None, [only]) = (draft, layers.as_slice()) {
@@ -87,7 +97,11 @@ fn join(tree: &Tree, draft: Option<&Draft>, shift: Option<&Shift>) -> std::resul
     let writable = draft.map(|draft| (draft.upper(), draft.work()));
     let writable = writable.as_ref().map(|(upper, work)| (upper.as_path(), work.as_path()));
     // What is written is thrown away, so it need not reach the disk.
-    Detached::overlay_with(&lower, writable, OverlayOptions { volatile: writable.is_some(), label: None, shift })
+    Detached::overlay_with(
+        &lower,
+        writable,
+        OverlayOptions { volatile: writable.is_some(), label: None, shift },
+    )
 }
 
 fn attach(builder: &Builder, mount: Detached, path: &str) -> Result<Place> {

@@ -148,7 +148,10 @@ impl Daemon {
         need(crate::host::has_controller("memory"), "No memory limit support");
         need(crate::host::has_controller("cpu"), "No cpu limit support");
         need(crate::host::has_controller("pids"), "No pids limit support");
-        need(self.settings.has_cgroups(), "No cgroups are delegated to this user: no limits, pause, top or stats");
+        need(
+            self.settings.has_cgroups(),
+            "No cgroups are delegated to this user: no limits, pause, top or stats",
+        );
         match self.settings.rootless() {
             Some(folder) => folder.trouble().iter().for_each(|text| need(false, text)),
             None => need(crate::host::forwarding(), "IPv4 forwarding is disabled"),

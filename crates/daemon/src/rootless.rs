@@ -78,7 +78,9 @@ impl Folder {
     /// Why containers can't reach anything outside now.
     pub fn trouble(&self) -> Option<String> {
         let is_ready = self.pasta().metadata().is_ok_and(|file| file.len() > 0);
-        (!is_ready).then(|| format!("pasta does not run, so containers reach nothing outside: see {}", self.log().display()))
+        (!is_ready).then(|| {
+            format!("pasta does not run, so containers reach nothing outside: see {}", self.log().display())
+        })
     }
 
     /// Lets the keeper end.
@@ -93,7 +95,8 @@ impl Folder {
         let pid = pid.parse().ok()?;
         let pidfd = process::pidfd(pid).ok()?;
         // A keeper that has ended has no mount namespace, also before it is reaped.
-        let is_it = process::start_time(pid) == started.parse().ok() && namespace::inode(pid, Namespaces::MOUNT).is_ok();
+        let is_it = process::start_time(pid) == started.parse().ok()
+            && namespace::inode(pid, Namespaces::MOUNT).is_ok();
         is_it.then_some((pid, pidfd))
     }
 
@@ -118,7 +121,8 @@ impl Folder {
             None => self.start_keeper()?,
         };
         let here = std::env::current_dir();
-        namespace::join(keeper, Namespaces::USER | Namespaces::MOUNT).map_err(failed("join the keeper's namespaces"))?;
+        namespace::join(keeper, Namespaces::USER | Namespaces::MOUNT)
+            .map_err(failed("join the keeper's namespaces"))?;
         // The kernel has made `/` the working folder. The old one matters only for relative paths, which then fail.
         let _ = here.and_then(std::env::set_current_dir);
         Ok(())
@@ -130,7 +134,12 @@ impl Folder {
         let act = "start the keeper of the namespaces";
         let mut command = Command::new(std::env::current_exe().map_err(failed(act))?);
         command.arg("keeper").arg(std::path::absolute(&self.0).map_err(failed(act))?).current_dir("/");
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().map_err(failed(act))?;
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .map_err(failed(act))?;
         let pipes = child.stdin.take().zip(child.stdout.take().map(BufReader::new));
         let (mut orders, mut reports) = pipes.ok_or(io::ErrorKind::BrokenPipe).map_err(failed(act))?;
         let mut hear = || {
@@ -169,7 +178,9 @@ fn map(program: &'static str, pid: i32, ranges: &[namespace::IdRange]) -> Result
     let output = output.map_err(failed(format!("run {program}")))?;
     match output.status.success() {
         true => Ok(()),
-        false => Err(RootlessError::Program(program, String::from_utf8_lossy(&output.stderr).trim().to_owned())),
+        false => {
+            Err(RootlessError::Program(program, String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+        }
     }
 }
 

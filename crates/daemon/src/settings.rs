@@ -498,6 +498,10 @@ fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
     if settings.hosts.is_empty() {
         settings.hosts.push(Host::Unix(settings.usual_socket()));
     }
+    if settings.isolation.selinux && !gantry_engine::selinux::is_present() {
+        settings.isolation.selinux = false;
+        settings.warnings.push("selinux-enabled has no effect: this host runs without SELinux".to_owned());
+    }
     if let Some(delegated) =
         settings.delegated_cgroup.as_ref().filter(|_| settings.cgroup_parent == CGROUP_PARENT)
     {

@@ -392,8 +392,12 @@ async fn open_cluster(
     clients: mpsc::Sender<UnixStream>,
 ) -> Result<Cluster, StartError> {
     let Parts { engine, networks, front, puller, host, name } = parts;
-    let description =
-        Description { hostname: name.to_owned(), host: host.clone(), labels: settings.labels.clone(), resources: settings.isolation.resources.clone() };
+    let description = Description {
+        hostname: name.to_owned(),
+        host: host.clone(),
+        labels: settings.labels.clone(),
+        resources: settings.isolation.resources.clone(),
+    };
     let (networks, front, puller) = (Arc::clone(networks), Arc::clone(front), Arc::clone(puller));
     let run_logs = RunLogs::new(&settings.data_root);
     let executor = NodeExecutor::new(engine.clone(), networks, front, puller, description, run_logs, clients);

@@ -146,7 +146,8 @@ impl Devices {
 
     /// The devices that meet requests, without those that others have reserved.
     pub fn choose(&self, requests: &[DeviceRequest], others: &[&Claim]) -> Result<Vec<claims::Device>> {
-        let reserved = || others.iter().flat_map(|claim| claim.reserved.iter().map(move |held| (claim, held)));
+        let reserved =
+            || others.iter().flat_map(|claim| claim.reserved.iter().map(move |held| (claim, held)));
         let there: Vec<claims::Device> =
             self.present().filter(|device| !reserved().any(|(_, held)| held.overlaps(device))).collect();
         let names: Vec<String> = there.iter().map(|device| device.name.clone()).collect();
@@ -186,7 +187,8 @@ impl Devices {
         let gone = self.described().filter_map(|(device, place)| {
             Some(format!("{} is described, but {} is gone", device.name, place.edits().missing()?))
         });
-        let causes: String = gone.chain(self.faults.iter().cloned()).map(|cause| format!("; {cause}")).collect();
+        let causes: String =
+            gone.chain(self.faults.iter().cloned()).map(|cause| format!("; {cause}")).collect();
         parameter(format!("{why}{causes}"))
     }
 }

@@ -67,7 +67,8 @@ impl Claims {
     ) -> Result<T> {
         let mut all = self.lock();
         let mut own = Claim { holder: name.to_owned(), ..all.get(id).cloned().unwrap_or_default() };
-        let others: Vec<&Claim> = all.iter().filter(|(other, _)| *other != id).map(|(_, claim)| claim).collect();
+        let others: Vec<&Claim> =
+            all.iter().filter(|(other, _)| *other != id).map(|(_, claim)| claim).collect();
         let decided = decide(&mut own, &others)?;
         let path = dir.join(FILE);
         let text = serde_json::to_vec(&own).map_err(std::io::Error::from);

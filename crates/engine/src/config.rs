@@ -73,6 +73,8 @@ pub struct EngineConfig {
     pub remap: Option<Shift>,
     /// Whether it may make cgroups. An engine without root may need to do without.
     pub has_cgroups: bool,
+    /// Whether containers get labels of SELinux. The kernel must have it.
+    pub selinux: bool,
     /// The socket of the node's API, for containers that are given it.
     pub api_socket: Option<PathBuf>,
     /// The plug-ins of the node.
@@ -113,6 +115,7 @@ impl EngineConfig {
             default_dns: Dns::default(),
             default_shm_size: 64 << 20,
             api_socket: None,
+            selinux: false,
             has_cgroups: true,
             remap: None,
             device_folders: ["/etc/cdi", "/var/run/cdi"].map(PathBuf::from).into(),

@@ -14,6 +14,7 @@
 
 mod addresses;
 mod archive;
+mod confinement;
 mod control;
 mod create;
 mod endpoints;
@@ -165,6 +166,7 @@ impl Containers {
             id: record.id.clone(),
             name: record.name,
             is_unnamed: record.is_unnamed,
+            confinement: record.confinement,
             created: record.created,
             path: words.first().cloned().unwrap_or_default(),
             args: words.into_iter().skip(1).collect(),

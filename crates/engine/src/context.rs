@@ -8,6 +8,7 @@ use crate::events::{Event, EventLog};
 use crate::folders::make_private;
 use crate::record::{Kept, Records};
 use crate::turns::Turns;
+use crate::view::Confinement;
 use gantry_images::Store;
 use gantry_images::trash::Trash;
 use gantry_model::id::ContainerId;
@@ -149,6 +150,13 @@ impl Context {
                 RuntimeChoice::External { path: entry.path.clone(), root, systemd_cgroup: false }
             }
         })
+    }
+
+    /// Gives a process of a container its profile and its label.
+    pub fn confine(&self, confinement: &Confinement, process: &mut gantry_runtime::oci::Process) {
+        process.apparmor_profile = crate::apparmor::for_runtime(&confinement.apparmor_profile);
+        let label = Some(&confinement.process_label).filter(|label| self.config.selinux && !label.is_empty());
+        process.selinux_label = label.cloned();
     }
 
     /// Refuses an act if the engine has no cgroups.

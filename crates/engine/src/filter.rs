@@ -246,6 +246,7 @@ mod tests {
             mounts: Vec::new(),
             network: NetworkView { ports, ..NetworkView::default() },
             is_unnamed: false,
+            confinement: Default::default(),
             log_path: "/".into(),
             resolv_conf_path: "/".into(),
             hostname_path: "/".into(),

@@ -33,7 +33,9 @@ pub fn ranges_of(account: &str, (accounts, ranges): (&str, &str)) -> Result<Vec<
     let found = subordinate(&read(ranges)?, |owner| names.contains(&owner));
     if found.is_empty() {
         let name = names[0];
-        return Err(parameter(format!("find ids for {name}: {ranges} has no line such as {name}:100000:65536")));
+        return Err(parameter(format!(
+            "find ids for {name}: {ranges} has no line such as {name}:100000:65536"
+        )));
     }
     Ok(found)
 }
@@ -63,7 +65,8 @@ pub(crate) fn unused(taken: &[u32]) -> Result<Shift> {
 }
 
 fn first_free(given: &[(u32, u32)], taken: &[u32]) -> Option<u32> {
-    let is_given = |block: u32| given.iter().any(|(first, count)| *first < block + BLOCK && block < first + count);
+    let is_given =
+        |block: u32| given.iter().any(|(first, count)| *first < block + BLOCK && block < first + count);
     SPARE.step_by(BLOCK as usize).find(|block| !taken.contains(block) && !is_given(*block))
 }
 

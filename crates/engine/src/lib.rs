@@ -15,13 +15,14 @@
 //! | `directory`, `links` | all containers by id and name, and their links |
 //! | `container`, `run`, `monitor` | one container in memory, its process, the monitor's socket |
 //! | `context`, `record`, `claims`, `folders` | what all parts share: configuration, database, who has which device, folders |
-//! | `spec`, `rootfs`, `devices`, `cdi`, `ids`, `log_driver`, `filter`, `signal` | how a specification is applied |
+//! | `spec`, `rootfs`, `devices`, `cdi`, `ids`, `apparmor`, `selinux`, `quota`, `log_driver`, `filter`, `signal` | how a specification is applied |
 //! | `request`, `view`, `stats`, `events`, `config`, `error` | requests and answers |
 //!
 //! Tasks: each running container and exec has one that waits for its end, and so has each health check and
 //! each pending restart. One compresses logs, one looks for devices, and a thread commits records. All of them end when [`Engine::close`] is called, but the
 //! containers keep running.
 
+pub mod apparmor;
 mod cdi;
 mod claims;
 pub mod config;
@@ -41,11 +42,13 @@ mod log_driver;
 mod monitor;
 mod plugins;
 mod processes;
+mod quota;
 mod record;
 pub mod request;
 mod rootfs;
 mod run;
 mod sandboxes;
+pub mod selinux;
 mod signal;
 mod spec;
 pub mod stats;

@@ -8,7 +8,7 @@
 mod format;
 
 use crate::error::{Error, Result, io};
-use crate::view::StateView;
+use crate::view::{Confinement, StateView};
 use format::FormatError;
 use gantry_database::Database;
 use gantry_model::container::{BoundAddress, ContainerMount, Port, Spec};
@@ -63,6 +63,8 @@ pub(crate) struct Record {
     /// Its last addresses in each network, by network id.
     #[serde(default, deserialize_with = "lists")]
     pub addresses: BTreeMap<String, Vec<IpAddr>>,
+    #[serde(default, skip_serializing_if = "Confinement::is_none")]
+    pub confinement: Confinement,
 }
 
 impl Record {
@@ -89,6 +91,7 @@ impl Record {
             has_run: false,
             files: Vec::new(),
             addresses: BTreeMap::new(),
+            confinement: Confinement::default(),
         }
     }
 

@@ -51,6 +51,27 @@ pub struct ContainerView {
     pub lower: Vec<PathBuf>,
     /// Its writable layer.
     pub upper: PathBuf,
+    /// Its profile and its labels.
+    pub confinement: Confinement,
+}
+
+/// What the kernel's security modules know a container by. Each is empty if there is none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Confinement {
+    /// Its AppArmor profile.
+    pub apparmor_profile: String,
+    /// The SELinux label of its processes.
+    pub process_label: String,
+    /// The SELinux label of its files.
+    pub mount_label: String,
+}
+
+impl Confinement {
+    /// Whether it has none of them.
+    pub fn is_none(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// A device that a vendor's file describes.

@@ -12,7 +12,7 @@ use rustix::fs::{FileType, Stat};
 use crate::error::{Error, Result};
 use crate::pack::{PackError, pack, walk};
 use crate::store::Store;
-use crate::unpack::{opaque_mark, Whiteouts, is_overlay_whiteout};
+use crate::unpack::{Whiteouts, is_overlay_whiteout, opaque_mark};
 
 /// How a path differs from the image; the numbers are those of Docker's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

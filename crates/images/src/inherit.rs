@@ -59,8 +59,7 @@ pub(crate) fn inherit(diff: &Path, implied: &BTreeSet<PathBuf>, lowers: &[PathBu
 fn copy_attributes(from: &Root, to: &Root, path: &Path) -> std::result::Result<(), RootError> {
     let stat = from.stat(path, Links::Keep)?;
     to.chown(path, Links::Keep, Owner { uid: Some(stat.st_uid), gid: Some(stat.st_gid) })?;
-    let own =
-        |name: &OsString| crate::unpack::wanted(name.as_bytes()) && name != "security.selinux";
+    let own = |name: &OsString| crate::unpack::wanted(name.as_bytes()) && name != "security.selinux";
     for name in from.list_xattrs(path, Links::Keep)?.iter().filter(|name| own(name)) {
         if let Some(value) = from.get_xattr(path, Links::Keep, name)? {
             to.set_xattr(path, Links::Keep, name, &value)?;

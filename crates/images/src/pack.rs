@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use gantry_linux::root::{self, Links, Root, RootError, list_dir};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 
-use crate::unpack::{OPAQUE, opaque_mark, WHITEOUT, Whiteouts, is_overlay_whiteout};
+use crate::unpack::{OPAQUE, WHITEOUT, Whiteouts, is_overlay_whiteout, opaque_mark};
 
 /// A tree that can't be packed.
 #[derive(Debug, thiserror::Error)]

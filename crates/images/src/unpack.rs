@@ -165,7 +165,11 @@ pub fn unpack<R: BufRead>(
     limits: &Limits,
     whiteouts: Whiteouts,
 ) -> Result<Unpacked> {
-    unpack_with(archive, root, &Options { limits: *limits, whiteouts, replace: Replace::Any, owner: None, shift: None })
+    unpack_with(
+        archive,
+        root,
+        &Options { limits: *limits, whiteouts, replace: Replace::Any, owner: None, shift: None },
+    )
 }
 
 /// Unpacks a whole archive beneath `root`, with these options. The root may already have content (`docker

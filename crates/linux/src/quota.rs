@@ -29,7 +29,12 @@ const BLOCK: u64 = 1024;
 /// # Safety
 ///
 /// `data` must be at least as large as what the command reads or writes, and any bytes must be valid for it.
-unsafe fn control<T>(file: BorrowedFd<'_>, command: libc::c_int, project: u32, data: &mut T) -> io::Result<()> {
+unsafe fn control<T>(
+    file: BorrowedFd<'_>,
+    command: libc::c_int,
+    project: u32,
+    data: &mut T,
+) -> io::Result<()> {
     let command = command.cast_unsigned() << 8 | PROJECTS;
     // SAFETY: the descriptor is open during the borrow, and the caller vouches for the data.
     let result = unsafe {

@@ -146,7 +146,11 @@ pub struct NodeResources {
     #[serde(rename = "MemoryBytes")]
     pub memory_bytes: i64,
     /// What else tasks can reserve.
-    #[serde(rename = "GenericResources", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
+    #[serde(
+        rename = "GenericResources",
+        deserialize_with = "nullable",
+        skip_serializing_if = "Vec::is_empty"
+    )]
     pub generic_resources: Vec<crate::service::GenericResource>,
 }
 

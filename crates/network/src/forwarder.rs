@@ -76,7 +76,8 @@ impl Networks {
     fn start_forwarder(&self) -> Result<()> {
         let Some(forwarder) = &self.forwarder else { return Ok(()) };
         let mut is_ready = forwarder.is_ready.lock().unwrap_or_else(PoisonError::into_inner);
-        let started = forwarder.process.start(|command| self.host.run(|| command.spawn()).map_err(io::Error::other)?);
+        let started =
+            forwarder.process.start(|command| self.host.run(|| command.spawn()).map_err(io::Error::other)?);
         started.map_err(|error| NetworkError::Forwarder { act: error.act, source: error.source })?;
         *is_ready = true;
         drop(is_ready);
@@ -111,7 +112,8 @@ impl Networks {
         });
         // The node's rules find a task. Of the host's addresses, it has only those of the loopback link.
         let meshed = inner.ports.meshed().filter_map(|(protocol, from)| {
-            let to = if from.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, from.port()).into() } else { from };
+            let to =
+                if from.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, from.port()).into() } else { from };
             to.ip().is_loopback().then_some(Forward { protocol, from, to })
         });
         own.chain(meshed).collect()

@@ -226,7 +226,9 @@ fn disk_limit(host: &HostConfig) -> Result<Option<u64>, Invalid> {
     let mut limit = None;
     for (key, value) in &host.storage_opt {
         let size = gantry_model::size::parse(value).ok().filter(|_| key.eq_ignore_ascii_case("size"));
-        limit = Some(size.ok_or_else(|| invalid(format!("invalid --storage-opt {key}={value}: expected size=10G")))?);
+        limit = Some(
+            size.ok_or_else(|| invalid(format!("invalid --storage-opt {key}={value}: expected size=10G")))?,
+        );
     }
     Ok(limit.filter(|bytes| *bytes > 0))
 }

@@ -110,7 +110,7 @@ impl BindMode {
                     parsed.rw = word == "rw";
                 }
                 "nocopy" => parsed.no_copy = true,
-                // SELinux relabelling and macOS caching: nothing to do here.
+                // The engine reads SELinux's letters in the mode. The others are for macOS.
                 "z" | "Z" | "consistent" | "cached" | "delegated" | "default" => {}
                 word => match Propagation::parse(word) {
                     Some(propagation) => parsed.propagation = propagation,

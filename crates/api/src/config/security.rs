@@ -1,10 +1,9 @@
 //! `--security-opt`.
 
 use super::{Invalid, invalid};
-use gantry_model::container::{Seccomp, SecurityOptions};
+use gantry_model::container::{LabelOptions, Seccomp, SecurityOptions};
 
-/// Reads the options. Unknown ones are refused. Options for absent kernel modules are accepted if they ask
-/// for nothing.
+/// Reads the options. Unknown ones are refused.
 pub fn security_options(options: &[String]) -> Result<SecurityOptions, Invalid> {
     let mut read = SecurityOptions::default();
     for option in options {
@@ -25,16 +24,32 @@ pub fn security_options(options: &[String]) -> Result<SecurityOptions, Invalid> 
             ("seccomp", profile) if profile.trim_start().starts_with('{') => {
                 read.seccomp = Some(Seccomp::Profile(profile.to_owned()));
             }
-            ("apparmor", "unconfined" | "docker-default" | "")
-            | ("label", _)
-            | ("systempaths", "unconfined") => {}
-            ("apparmor", _) => {
-                return Err(invalid(format!("{option}: AppArmor is not enabled on this host")));
-            }
+            ("apparmor", "") | ("systempaths", "unconfined") => {}
+            ("apparmor", name) if !name.contains(char::is_control) => read.apparmor = Some(name.to_owned()),
+            ("label", wish) => label(wish, &mut read.label).ok_or_else(bad)?,
             _ => return Err(bad()),
         }
     }
     Ok(read)
+}
+
+/// Reads `disable`, or one part of a label such as `type:svirt_apache_t`.
+fn label(wish: &str, label: &mut LabelOptions) -> Option<()> {
+    if wish == "disable" {
+        label.disable = true;
+        return Some(());
+    }
+    let (key, value) = wish.split_once(':')?;
+    let (part, signs) = match key {
+        "user" => (&mut label.user, "_.-"),
+        "role" => (&mut label.role, "_.-"),
+        "type" => (&mut label.process_type, "_.-"),
+        "filetype" => (&mut label.file_type, "_.-"),
+        "level" => (&mut label.level, ":,.-"),
+        _ => return None,
+    };
+    let is_plain = value.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign));
+    is_plain.then(|| value.clone_into(part))
 }
 
 /// Writes the security options of a container that was not created through Docker's API.
@@ -72,10 +87,12 @@ mod tests {
         assert_eq!(read("seccomp=unconfined").unwrap().seccomp, Some(Seccomp::Unconfined));
         assert_eq!(read("writable-cgroups").unwrap().writable_cgroups, Some(true));
         assert_eq!(read("writable-cgroups=false").unwrap().writable_cgroups, Some(false));
-        assert!(read("label=disable").is_ok());
+        assert!(read("label=disable").unwrap().label.disable);
+        assert_eq!(read("label:level:s0:c1,c2").unwrap().label.level, "s0:c1,c2");
+        assert_eq!(read("apparmor=mine").unwrap().apparmor.as_deref(), Some("mine"));
         assert_eq!(shown(&read("seccomp=unconfined").unwrap()), ["seccomp=unconfined"]);
         for bad in
-            ["magic=on", "magic", "writable-cgroups=potato", "no-new-privileges=maybe", "apparmor=mine"]
+            ["magic=on", "magic", "writable-cgroups=potato", "no-new-privileges=maybe", "label=type:a:b"]
         {
             assert!(read(bad).is_err(), "{bad}");
         }

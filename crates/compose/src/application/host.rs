@@ -82,7 +82,7 @@ fn of_service(subject: &Subject<'_>, name: &str) -> String {
 fn refuse(subject: &Subject<'_>, notes: &mut Notes) {
     let service = subject.service;
     for (key, is_given, why) in
-        [("storage_opt", !service.storage_opt.is_empty(), "the storage has no quota for each container")]
+        [("storage_opt", !service.storage_opt.is_empty(), "only single containers have a quota")]
     {
         if is_given {
             notes.refuse(subject.path(key), why);

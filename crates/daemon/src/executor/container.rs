@@ -5,9 +5,9 @@ use gantry_cluster::executor::TaskContext;
 use gantry_compose::application::LABEL_HASH;
 use gantry_engine::CreateRequest;
 use gantry_model::container::{
-    ContainerMount, Dns, HostAddress, HostPort, InvalidHostAddress, Log, MountSource, NetworkMode, Port,
-    Program, Propagation, ReadOnlyDepth, Resources, Seccomp, Security, SecurityOptions, Spec, StopTimeout,
-    Written,
+    ContainerMount, Dns, HostAddress, HostPort, InvalidHostAddress, LabelOptions, Log, MountSource,
+    NetworkMode, Port, Program, Propagation, ReadOnlyDepth, Resources, Seccomp, Security, SecurityOptions,
+    Spec, StopTimeout, Written,
 };
 use gantry_model::endpoint::EndpointSpec;
 use gantry_model::overlay::Transport;
@@ -218,7 +218,9 @@ fn program(context: &TaskContext, spec: &ContainerSpec, values: &TaskValues) -> 
             .env
             .iter()
             .map(|text| values.expand(text))
-            .chain(of_run.chain(super::generic::environment(&context.task.assigned_generic_resources)).map(Ok))
+            .chain(
+                of_run.chain(super::generic::environment(&context.task.assigned_generic_resources)).map(Ok),
+            )
             .collect::<Result<_, _>>()?,
         entrypoint: some(&spec.command),
         cmd: some(&spec.args),
@@ -313,10 +315,20 @@ fn security(spec: &ContainerSpec, host: Security) -> Security {
     });
     let no_new_privileges = asked.no_new_privileges.then_some(true).or(host.options.no_new_privileges);
     let seccomp = seccomp.or(host.options.seccomp);
+    let is_unconfined = asked.app_armor.is_some_and(|wish| wish.mode == "disabled");
+    let apparmor = is_unconfined.then(|| "unconfined".to_owned()).or(host.options.apparmor);
+    let label = asked.selinux_context.map_or(host.options.label, |wish| LabelOptions {
+        disable: wish.disable,
+        user: wish.user,
+        role: wish.role,
+        process_type: wish.r#type,
+        file_type: String::new(),
+        level: wish.level,
+    });
     Security {
         cap_add: spec.capability_add.clone(),
         cap_drop: spec.capability_drop.clone(),
-        options: SecurityOptions { no_new_privileges, seccomp, ..host.options },
+        options: SecurityOptions { no_new_privileges, seccomp, apparmor, label, ..host.options },
         readonly_rootfs: spec.read_only,
         ..host
     }

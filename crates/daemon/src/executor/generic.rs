@@ -67,8 +67,12 @@ mod tests {
 
     #[test]
     fn no_device_is_offered_twice_and_none_that_cannot_be_had() {
-        let view = |names: &[&str], is_free| DeviceView { names: names.iter().map(|&n| n.into()).collect(), is_free };
-        let host = [view(&["n.com/gpu=GPU-1a-2b", "n.com/gpu=0"], true), view(&["n.com/gpu=GPU-3c-4d"], false)];
+        let view = |names: &[&str], is_free| DeviceView {
+            names: names.iter().map(|&n| n.into()).collect(),
+            is_free,
+        };
+        let host =
+            [view(&["n.com/gpu=GPU-1a-2b", "n.com/gpu=0"], true), view(&["n.com/gpu=GPU-3c-4d"], false)];
         let offered = |texts: &[&str]| offers(&resources(texts), &host);
         assert_eq!(offered(&["seat=2"]), resources(&["seat=2", "gpu=n.com/gpu=GPU-1a-2b"]));
         assert_eq!(offered(&["N=GPU-1a", "N=GPU-3c", "N=n.com/gpu=7"]), resources(&["N=GPU-1a"]));

@@ -82,7 +82,12 @@ fn make_network(folder: &Folder) -> io::Result<()> {
 fn start_pasta(folder: &Folder) -> Option<Child> {
     let _none = std::fs::remove_file(folder.pasta());
     let mut command = Command::new(crate::start::in_path("pasta")?);
-    command.args(PASTA.split_whitespace()).arg("--pid").arg(folder.pasta()).arg("--netns").arg(folder.netns());
+    command
+        .args(PASTA.split_whitespace())
+        .arg("--pid")
+        .arg(folder.pasta())
+        .arg("--netns")
+        .arg(folder.netns());
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(std::fs::File::create(folder.log()).ok()?);
     let (mut pasta, begun) = (command.spawn().ok()?, Instant::now());
     while folder.trouble().is_some() && runs(&mut pasta) && begun.elapsed() < PATIENCE {

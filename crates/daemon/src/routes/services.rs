@@ -15,7 +15,7 @@ use gantry_api::config::host_options;
 use gantry_api::filters::Filters;
 use gantry_cluster::{ErrorKind, RegistryAuthFrom, Rollback};
 use gantry_model::front::{self, FrontService};
-use gantry_model::service::{SelinuxContext, Service, ServiceSpec, TaskRestartPolicy, UpdateConfig};
+use gantry_model::service::{Service, ServiceSpec, TaskRestartPolicy, UpdateConfig};
 use gantry_model::{function, job};
 use gantry_planner::status::service_status;
 use http::StatusCode;
@@ -119,16 +119,12 @@ async fn create(daemon: Shared, call: Call, Heard(mut spec, mut ignored): Heard<
 fn without_effect(spec: &ServiceSpec) -> Vec<String> {
     let Some(container) = &spec.task_template.container_spec else { return Vec::new() };
     let privileges = container.privileges.as_ref();
-    let labels = |context: &SelinuxContext| {
-        *context != SelinuxContext { disable: context.disable, ..Default::default() }
-    };
     let given = [
         ("Isolation", !matches!(container.isolation.as_str(), "" | "default")),
         (
             "CredentialSpec",
             privileges.is_some_and(|p| p.credential_spec.as_ref().is_some_and(|c| *c != Default::default())),
         ),
-        ("SELinuxContext", privileges.is_some_and(|p| p.selinux_context.as_ref().is_some_and(labels))),
     ];
     let given =
         given.iter().filter(|(_, given)| *given).map(|(name, _)| format!("{name} has no effect here"));

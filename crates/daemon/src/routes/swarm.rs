@@ -102,7 +102,11 @@ fn resolve(text: &str) -> Result<String, ApiError> {
 /// Refuses a cluster with other nodes if their packets could not get here.
 fn need_root(daemon: &Daemon, act: &str) -> Result<(), ApiError> {
     let why = "overlay networks between nodes need root, and this daemon has none; `gantry up` works alone";
-    if daemon.settings.isolation.is_rootless { Err(ApiError::bad_request(format!("{act}: {why}"))) } else { Ok(()) }
+    if daemon.settings.isolation.is_rootless {
+        Err(ApiError::bad_request(format!("{act}: {why}")))
+    } else {
+        Ok(())
+    }
 }
 
 async fn init(daemon: Shared, Json(body): Json<InitBody>) -> Reply {

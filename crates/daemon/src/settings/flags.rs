@@ -46,6 +46,7 @@ Containers
       --no-new-privileges          No process of a container gains privileges by exec
       --seccomp-profile FILE       System call filter of containers that name none; or builtin (default), unconfined
       --userns-remap USER[:GROUP]  Containers get the ids that /etc/subuid gives to this user; or default (docs/isolation.md)
+      --selinux-enabled            Containers get labels of SELinux, each with categories of its own
       --default-ipc-mode MODE      private (default) or shareable; also --default-cgroupns-mode private or host
       --log-driver NAME            json-file (default), local, none
       --log-opt KEY=VALUE          Option of the log driver: max-size, max-file, compress

@@ -1,6 +1,6 @@
 //! What tasks can reserve on this node, and what keeps containers apart.
 
-use super::{CGROUP_PARENT, Settings, SettingsError, bad};
+use super::{CGROUP_PARENT, Settings, SettingsError, bad, flag};
 use crate::rootless;
 use gantry_model::service::GenericResource;
 use std::path::PathBuf;
@@ -12,6 +12,8 @@ pub struct Isolation {
     pub resources: Vec<GenericResource>,
     /// Whose subordinate ids containers get: `default`, `user` or `user:group`.
     pub remap: Option<String>,
+    /// Whether containers get labels, if the host has SELinux.
+    pub selinux: bool,
     /// Whether an ordinary user runs the daemon.
     pub is_rootless: bool,
 }
@@ -22,7 +24,8 @@ fn folder(variable: &str) -> Option<PathBuf> {
 }
 
 fn runtime_folder() -> PathBuf {
-    folder("XDG_RUNTIME_DIR").unwrap_or_else(|| format!("/run/user/{}", rustix::process::geteuid().as_raw()).into())
+    folder("XDG_RUNTIME_DIR")
+        .unwrap_or_else(|| format!("/run/user/{}", rustix::process::geteuid().as_raw()).into())
 }
 
 impl Settings {
@@ -62,6 +65,7 @@ impl Isolation {
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "node-generic-resources" => value.split(',').try_for_each(|one| self.offer(name, one))?,
+            "selinux-enabled" => self.selinux = flag(name, value)?,
             "rootless" if self.is_rootless => {}
             "userns-remap" if self.is_rootless && !value.is_empty() => {
                 return Err(bad(name, value, "nothing, because this daemon has no root"));

@@ -68,7 +68,9 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
         config.device_folders.clone_from(&settings.device_folders);
     }
     config.has_cgroups = settings.has_cgroups();
-    config.remap = settings.isolation.remap.as_deref().map(ids::remap).transpose().map_err(StartError::Remap)?;
+    config.selinux = settings.isolation.selinux;
+    config.remap =
+        settings.isolation.remap.as_deref().map(ids::remap).transpose().map_err(StartError::Remap)?;
     config.default_stop_timeout = settings.stop_timeout.unwrap_or(config.default_stop_timeout);
     Ok(config)
 }

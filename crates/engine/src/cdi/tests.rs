@@ -35,8 +35,7 @@ fn a_container_gets_what_the_file_says() {
     let paths: Vec<&str> = linux.devices.iter().map(|device| device.path.as_str()).collect();
     assert_eq!(paths, ["/dev/nvidiactl", "/dev/zero", "/dev/full"]);
     assert_eq!((linux.devices[0].major, linux.devices[0].minor), (Some(1), Some(3)));
-    let access: Vec<_> =
-        linux.resources.unwrap().devices.iter().map(|rule| rule.access.clone()).collect();
+    let access: Vec<_> = linux.resources.unwrap().devices.iter().map(|rule| rule.access.clone()).collect();
     assert_eq!(access, ["rwm", "rwm", "r"].map(|access| Some(access.to_owned())));
     let process = spec.process.unwrap();
     assert_eq!((process.env.len(), process.user.additional_gids), (1, vec![44]));
@@ -48,22 +47,15 @@ fn a_container_gets_what_the_file_says() {
 fn later_folders_go_first_and_broken_files_are_named() {
     let json = r#"{"cdiVersion":"0.3.0","kind":"a.org/x","devices":[{"name":"0","containerEdits":{"env":["FROM=run"]}}]}"#;
     let twice = json.replace("FROM=run", "FROM=etc");
-    let files = [
-        ("etc/a.json", &*twice),
-        ("etc/b.json", &twice),
-        ("run/a.json", json),
-        ("run/c.yaml", "kind: ["),
-    ];
+    let files =
+        [("etc/a.json", &*twice), ("etc/b.json", &twice), ("run/a.json", json), ("run/c.yaml", "kind: [")];
     let (_folder, folders) = folders(&files);
     let mut spec = oci::Spec { process: Some(oci::Process::default()), ..oci::Spec::default() };
     let devices = Devices::read(&folders);
     give(&devices, &[DeviceRequest::named("a.org/x=0")], &mut spec);
     assert_eq!(spec.process.unwrap().env, ["FROM=run"]);
     let why = devices.choose(&[DeviceRequest::named("a.org/x=1")], &[]).unwrap_err().to_string();
-    assert!(
-        why.contains("no file describes the device a.org/x=1") && why.contains("run/c.yaml"),
-        "{why}"
-    );
+    assert!(why.contains("no file describes the device a.org/x=1") && why.contains("run/c.yaml"), "{why}");
     assert!(Devices::read(&folders[..1]).names().is_empty(), "two files of a folder describe it");
 }
 
@@ -136,7 +128,10 @@ const AMD: &str = r#"{"cdiVersion": "0.6.0", "kind": "amd.com/gpu", "devices": [
 fn a_device_counts_once_whatever_its_names() {
     let (_folder, folders) = folders(&[("run/nvidia.yaml", NVIDIA)]);
     let devices = Devices::read(&folders);
-    let user = Claim { shared: devices.choose(&[DeviceRequest::named("nvidia.com/gpu=1")], &[]).unwrap(), ..Claim::default() };
+    let user = Claim {
+        shared: devices.choose(&[DeviceRequest::named("nvidia.com/gpu=1")], &[]).unwrap(),
+        ..Claim::default()
+    };
     let seen: Vec<(String, bool)> =
         devices.views(&[user]).into_iter().map(|view| (view.names.join(" "), view.is_free)).collect();
     let expected = [
@@ -159,7 +154,11 @@ fn a_reserved_device_is_left_out_for_all_others() {
         let (_folder, folders) = folders(&[(file, text)]);
         let devices = Devices::read(&folders);
         let [first, second] = [0, 1].map(|number| vec![format!("{vendor}.com/gpu={number}")]);
-        let holder = Claim { holder: "train".into(), reserved: devices.reserve(&first, &[]).unwrap(), ..Claim::default() };
+        let holder = Claim {
+            holder: "train".into(),
+            reserved: devices.reserve(&first, &[]).unwrap(),
+            ..Claim::default()
+        };
         let rest = devices.choose(&[gpus(-1)], &[&holder]).unwrap();
         assert_eq!(rest.iter().map(|device| device.name.clone()).collect::<Vec<_>>(), second);
         let why = devices.choose(&[gpus(2)], &[&holder]).unwrap_err().to_string();

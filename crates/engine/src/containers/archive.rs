@@ -442,7 +442,7 @@ mod tests {
         std::fs::write(deep.join("file"), "hello").unwrap();
         std::os::unix::fs::symlink("file", deep.join("link")).unwrap();
         std::fs::hard_link(deep.join("file"), deep.join("twin")).unwrap();
-        let place = Place { root: Root::open(&folder).unwrap(), path: "tree".into(), writable: true };
+        let place = Place::new(Root::open(&folder).unwrap(), "tree", true);
         let mut out = Vec::new();
         pack_path(&place, Links::Keep, "tree", &mut out).unwrap();
         let mut archive = tar::Archive::new(&out[..]);

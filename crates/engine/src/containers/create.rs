@@ -106,7 +106,11 @@ impl Containers {
     ) -> Result<Arc<Container>> {
         let this = self.clone();
         let mut record = blocking("making a container's files", move || {
+            record.confinement = this.confinement(&record.spec)?;
             record.rootfs = this.prepare_rootfs(&record)?;
+            if let Some(bytes) = record.spec.disk_limit {
+                crate::quota::limit(&record.rootfs, bytes)?;
+            }
             this.make_folders(&mut record, files)?;
             fill(&mut record)?;
             Ok(record)

@@ -84,7 +84,8 @@ impl Containers {
     async fn begin(&self, container: &Arc<Container>) -> Result<(Namespaces, Spawned)> {
         let is_shifted = self.is_shifted(&container.record().spec);
         if !is_shifted {
-            let (network, spawned) = tokio::join!(self.begin_network(container, None), self.begin_monitor(container));
+            let (network, spawned) =
+                tokio::join!(self.begin_network(container, None), self.begin_monitor(container));
             return Ok((Namespaces { network: network?, users: None }, spawned?));
         }
         // The ids are claimed in the monitor's folder.
@@ -138,6 +139,7 @@ impl Containers {
         let around = self.surroundings(container, &record, &network)?;
         let mut spec = spec::build(&record, &around)?;
         self.give_devices(&record, &dir, &mut spec)?;
+        self.confine(container, &record, &around, &mut spec)?;
         match &users {
             Some(users) => self.shift(&record, &around, users, &mut spec)?,
             None => spec::users::fit_to_own(&mut spec),

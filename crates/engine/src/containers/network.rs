@@ -25,7 +25,11 @@ pub(crate) struct Network {
 
 impl Containers {
     /// Creates the network of a run. After a failure, everything is undone. `owner` is the path of its user namespace.
-    pub(crate) async fn begin_network(&self, container: &Container, owner: Option<PathBuf>) -> Result<Network> {
+    pub(crate) async fn begin_network(
+        &self,
+        container: &Container,
+        owner: Option<PathBuf>,
+    ) -> Result<Network> {
         let record = container.record().clone();
         match &record.spec.network {
             NetworkMode::Host => {

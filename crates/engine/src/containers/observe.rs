@@ -116,7 +116,9 @@ impl Containers {
             }
         };
         let operation = container.operation.lock().await;
-        let mut frozen = request.pause && self.context.config.has_cgroups && container.status() == ContainerStatus::Running;
+        let mut frozen = request.pause
+            && self.context.config.has_cgroups
+            && container.status() == ContainerStatus::Running;
         if frozen {
             match self.freeze(&container).await {
                 Err(Error::NotRunning(_)) => frozen = false,

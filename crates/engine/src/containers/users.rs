@@ -11,7 +11,9 @@ use crate::record::Record;
 use crate::spec::{self, Surroundings};
 use gantry_linux::namespace::{self, Namespaces};
 use gantry_linux::userns;
-use gantry_model::container::{ContainerMount, IpcMode, MountSource, NetworkMode, PidMode, Spec, UserNamespace};
+use gantry_model::container::{
+    ContainerMount, IpcMode, MountSource, NetworkMode, PidMode, Spec, UserNamespace,
+};
 use gantry_runtime::oci;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
@@ -75,14 +77,16 @@ impl Containers {
         let joined = companion(&record.spec).map(|other| self.users_of(other)).transpose()?;
         let (id, remap) = (record.id.as_str(), self.context.config.remap.as_ref());
         let root = |shift: &Shift| shift.outside((0, 0)).map(|(uid, _)| uid);
-        let shift = self.context.claims.add((id, &record.name), &self.context.run_folder(id), |own, others| {
-            let taken: Vec<u32> = others.iter().filter_map(|other| other.root).chain(remap.and_then(root)).collect();
-            let usual = remap.filter(|_| record.spec.users == UserNamespace::Usual);
-            let given = joined.as_ref().map(|users| &users.shift).or(usual);
-            let shift = given.cloned().map_or_else(|| ids::unused(&taken), Ok)?;
-            own.root = root(&shift);
-            Ok(shift)
-        })?;
+        let shift =
+            self.context.claims.add((id, &record.name), &self.context.run_folder(id), |own, others| {
+                let taken: Vec<u32> =
+                    others.iter().filter_map(|other| other.root).chain(remap.and_then(root)).collect();
+                let usual = remap.filter(|_| record.spec.users == UserNamespace::Usual);
+                let given = joined.as_ref().map(|users| &users.shift).or(usual);
+                let shift = given.cloned().map_or_else(|| ids::unused(&taken), Ok)?;
+                own.root = root(&shift);
+                Ok(shift)
+            })?;
         let namespace = match joined {
             Some(users) => users.namespace,
             None => shift.namespace().map_err(io("make a user namespace for", record.id.short()))?,
@@ -92,7 +96,8 @@ impl Containers {
 
     fn users_of(&self, reference: &str) -> Result<Users> {
         let other = self.directory.find(reference)?;
-        let ended = || Error::Conflict(format!("cannot join namespaces of a non running container: {}", other.id));
+        let ended =
+            || Error::Conflict(format!("cannot join namespaces of a non running container: {}", other.id));
         let run = other.run().ok_or_else(ended)?;
         let opened = namespace::of_process(run.pid, Namespaces::USER)
             .and_then(|namespace| Ok((namespace, Shift::of_process(run.pid)?)));
@@ -118,12 +123,15 @@ impl Containers {
         config: &mut oci::Spec,
     ) -> Result<()> {
         spec::users::enter(config, &users.shift, users.path());
+        let label = config.linux.as_ref().and_then(|linux| linux.mount_label.as_ref());
         for mount in &mut config.mounts {
             let Some(source) = mount.source.as_deref().map(PathBuf::from) else { continue };
             let is_asked = |(asked, _): &&(ContainerMount, PathBuf)| asked.destination == mount.destination;
             let asked = around.mounts.iter().find(is_asked);
             if around.files.iter().any(|(_, path)| *path == source) {
-                mount.source = Some(shifted_copy(&source, &users.shift)?.to_string_lossy().into_owned());
+                let copy = shifted_copy(&source, &users.shift)?;
+                label.iter().try_for_each(|label| crate::selinux::relabel(&copy, label))?;
+                mount.source = Some(copy.to_string_lossy().into_owned());
             } else if around.etc.iter().any(|(_, path)| *path == source)
                 || asked.is_some_and(|(asked, _)| self.is_own(record, asked, &source))
             {
@@ -151,9 +159,14 @@ fn shifted_copy(path: &Path, shift: &Shift) -> Result<PathBuf> {
     let copy = path.with_extension("shifted");
     let about = path.metadata().map_err(io("look at", path))?;
     let (uid, gid) = shift.outside((about.uid(), about.gid())).ok_or_else(|| {
-        parameter(format!("give a file to {}:{}: the user namespace has no such ids", about.uid(), about.gid()))
+        parameter(format!(
+            "give a file to {}:{}: the user namespace has no such ids",
+            about.uid(),
+            about.gid()
+        ))
     })?;
-    let made = if about.is_dir() { std::fs::create_dir_all(&copy) } else { std::fs::copy(path, &copy).map(drop) };
+    let made =
+        if about.is_dir() { std::fs::create_dir_all(&copy) } else { std::fs::copy(path, &copy).map(drop) };
     made.and_then(|()| std::os::unix::fs::chown(&copy, Some(uid), Some(gid)))
         .and_then(|()| std::fs::set_permissions(&copy, about.permissions()))
         .map_err(io("make", &copy))?;

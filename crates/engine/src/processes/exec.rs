@@ -343,7 +343,7 @@ impl Processes {
             .find(|dir| !dir.is_empty())
             .cloned()
             .unwrap_or_else(|| "/".to_owned());
-        Ok(oci::Process {
+        let mut process = oci::Process {
             terminal: exec.tty,
             console_size: size.map(|(height, width)| oci::ConsoleSize { height, width }),
             user: spec::user(&identity),
@@ -355,7 +355,9 @@ impl Processes {
             no_new_privileges: options.no_new_privileges.unwrap_or(false) && !exec.privileged,
             oom_score_adj: Some(spec::users::oom_score(record.spec.oom_score_adj)),
             ..oci::Process::default()
-        })
+        };
+        self.context.confine(&record.confinement, &mut process);
+        Ok(process)
     }
 
     async fn watch(self, container: Arc<Container>, exec: Arc<Exec>, run: ExecRun, stream: UnixStream) {

@@ -16,6 +16,7 @@ pub(crate) fn options(own: &Security, defaults: &SecurityOptions) -> SecurityOpt
         no_new_privileges: asked.no_new_privileges.or(defaults.no_new_privileges),
         writable_cgroups: asked.writable_cgroups.or(defaults.writable_cgroups),
         seccomp: asked.seccomp.or(seccomp),
+        ..asked
     }
 }
 

@@ -60,7 +60,8 @@ impl GenericResource {
 
     /// Parses `kind=number` or `kind=name`.
     pub fn parse(text: &str) -> Option<Self> {
-        let (kind, value) = text.split_once('=').filter(|(kind, value)| !kind.is_empty() && !value.is_empty())?;
+        let (kind, value) =
+            text.split_once('=').filter(|(kind, value)| !kind.is_empty() && !value.is_empty())?;
         match value.parse::<i64>() {
             Ok(count) => (count >= 0).then(|| Self::discrete(kind, count)),
             Err(_) => Some(Self::named(kind, value)),

@@ -39,7 +39,8 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 fn run(args: impl Iterator<Item = OsString>) -> io::Result<()> {
-    let dir = gantry_helper::prepare(args).ok_or_else(|| io::Error::other("usage: forwarder --dir FOLDER"))?;
+    let dir =
+        gantry_helper::prepare(args).ok_or_else(|| io::Error::other("usage: forwarder --dir FOLDER"))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let relay = Arc::new(Relay { runtime: runtime.handle().clone(), ports: Mutex::default() });
     let serving = gantry_helper::serve(IDENTITY, &dir, relay).map_err(io::Error::other)?;
@@ -64,7 +65,9 @@ impl Service for Relay {
             }
             Request::Add(forward) => {
                 let socket = fds.pop().ok_or("no socket came with the port")?;
-                let task = self.begin(forward, socket).map_err(|error| format!("serve {}: {error}", forward.from))?;
+                let task = self
+                    .begin(forward, socket)
+                    .map_err(|error| format!("serve {}: {error}", forward.from))?;
                 ports.insert(forward, task);
                 Ok(Vec::new())
             }

@@ -196,9 +196,12 @@ fn check_resources(resources: Option<&TaskResources>) -> Result<(), Invalid> {
     if resources.pids < 0 {
         return spec(format!("invalid pids limit {}: must not be negative", resources.pids));
     }
-    if let Some(bad) = resources.generic_resources.iter().find(|one| one.kind().is_empty() || one.count() < 0) {
+    if let Some(bad) = resources.generic_resources.iter().find(|one| one.kind().is_empty() || one.count() < 0)
+    {
         let (kind, value) = (bad.kind(), bad.value());
-        return spec(format!("invalid generic resource {kind}={value}: it needs a kind, and no negative number"));
+        return spec(format!(
+            "invalid generic resource {kind}={value}: it needs a kind, and no negative number"
+        ));
     }
     Ok(())
 }

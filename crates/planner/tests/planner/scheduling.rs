@@ -5,8 +5,8 @@ use gantry_model::container::Mount;
 use gantry_model::id::ServiceId;
 use gantry_model::node::{Availability, NodePlatform, NodeState};
 use gantry_model::service::{
-    EndpointSpec, GenericResource, PlacementPreference, PortConfig, PublishMode, ServiceMode, ServiceSpec, SpreadOver,
-    TaskResources,
+    EndpointSpec, GenericResource, PlacementPreference, PortConfig, PublishMode, ServiceMode, ServiceSpec,
+    SpreadOver, TaskResources,
 };
 use gantry_model::task::TaskState;
 

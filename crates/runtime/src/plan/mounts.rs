@@ -109,9 +109,11 @@ pub fn mount_overlay(overlay: &Overlay, spec: &Spec) -> Result<Detached> {
     let linux = spec.linux.as_ref();
     let label = linux.and_then(super::mount_label);
     let mapped = linux.filter(|linux| !linux.uid_mappings.is_empty());
-    let maps = mapped.map(|linux| IdMaps::of("linux", &linux.uid_mappings, &linux.gid_mappings)).transpose()?;
+    let maps =
+        mapped.map(|linux| IdMaps::of("linux", &linux.uid_mappings, &linux.gid_mappings)).transpose()?;
     let shift = maps.map(|IdMaps { uids, gids }| Shift { uids, gids });
-    let options = OverlayOptions { volatile: overlay.volatile, label: label.as_deref(), shift: shift.as_ref() };
+    let options =
+        OverlayOptions { volatile: overlay.volatile, label: label.as_deref(), shift: shift.as_ref() };
     Detached::overlay_with(&overlay.lower, Some((&overlay.upper, &overlay.work)), options)
         .act(|| format!("mount root file system over {}", overlay.upper.display()))
 }

@@ -2,7 +2,7 @@
 
 use super::{Origin, Result, Rules, TreeError};
 use gantry_dockerfile::ignore;
-use gantry_images::unpack::{opaque_mark, is_overlay_whiteout};
+use gantry_images::unpack::{is_overlay_whiteout, opaque_mark};
 use gantry_linux::root;
 use gantry_model::digest::Digest;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};

@@ -137,15 +137,21 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
 }
 
 /// The devices of each node, and the kinds of generic resources of all.
-async fn offers(info: &Value, has_other_nodes: bool, context: &Context) -> Result<(Vec<Vec<String>>, BTreeSet<String>)> {
-    let kind = |one: &Value| [one.text("NamedResourceSpec.Kind"), one.text("DiscreteResourceSpec.Kind")].concat();
+async fn offers(
+    info: &Value,
+    has_other_nodes: bool,
+    context: &Context,
+) -> Result<(Vec<Vec<String>>, BTreeSet<String>)> {
+    let kind =
+        |one: &Value| [one.text("NamedResourceSpec.Kind"), one.text("DiscreteResourceSpec.Kind")].concat();
     if !has_other_nodes {
         let devices = texts(info.list("DiscoveredDevices").iter().map(|device| device.at("ID")));
         return Ok((vec![devices], info.list("GenericResources").iter().map(kind).collect()));
     }
     let nodes: Value = context.client.get("/nodes").await?;
     let devices = |node: &Value| texts(node.list("Description.Engine.GantryDevices").iter());
-    let resources = nodes.list("").iter().flat_map(|node| node.list("Description.Resources.GenericResources"));
+    let resources =
+        nodes.list("").iter().flat_map(|node| node.list("Description.Resources.GenericResources"));
     Ok((nodes.list("").iter().map(devices).collect(), resources.map(kind).collect()))
 }
 

@@ -54,12 +54,17 @@ fn pretty(node: &Value) -> String {
     line(" Memory", units::bytes(node.int("Description.Resources.MemoryBytes")));
     for offer in node.list("Description.Resources.GenericResources") {
         match (offer.at("NamedResourceSpec"), offer.at("DiscreteResourceSpec")) {
-            (Value::Null, counted) => line(&format!(" {}", counted.text("Kind")), counted.int("Value").to_string()),
+            (Value::Null, counted) => {
+                line(&format!(" {}", counted.text("Kind")), counted.int("Value").to_string())
+            }
             (named, _) => line(&format!(" {}", named.text("Kind")), named.text("Value").to_owned()),
         }
     }
     for holder in node.list("GantryHolders") {
-        line(" Reserved", format!("{} {} by {}", holder.text("Kind"), holder.text("Value"), holder.text("Task")));
+        line(
+            " Reserved",
+            format!("{} {} by {}", holder.text("Kind"), holder.text("Value"), holder.text("Task")),
+        );
     }
     let plugins = node.list("Description.Engine.Plugins");
     line("Plugins", String::new());

@@ -9,8 +9,8 @@ use crate::syntax::{self, device, environment, mount, network, port};
 use crate::table;
 use clap::Args;
 use gantry_model::service::{
-    ContainerSpec, DnsConfig, EndpointMode, EndpointSpec, GenericResource, NetworkAttachmentConfig, PlacementPreference,
-    ServiceMode, ServiceSpec, SpreadOver,
+    ContainerSpec, DnsConfig, EndpointMode, EndpointSpec, GenericResource, NetworkAttachmentConfig,
+    PlacementPreference, ServiceMode, ServiceSpec, SpreadOver,
 };
 use serde_json::Value;
 use std::path::PathBuf;
@@ -181,7 +181,9 @@ pub fn reserve(spec: &mut ServiceSpec, add: &[String], remove: &[String]) -> Res
     reserved.retain(|old| !remove.iter().any(|kind| kind == old.kind()));
     for text in add.iter().flat_map(|text| text.split(',')) {
         let new = GenericResource::parse(text).filter(|new| new.name().is_none());
-        let new = new.ok_or_else(|| Error::invalid(format!("invalid generic resource {text:?}: expected kind=number")))?;
+        let new = new.ok_or_else(|| {
+            Error::invalid(format!("invalid generic resource {text:?}: expected kind=number"))
+        })?;
         reserved.retain(|old| old.kind() != new.kind());
         reserved.push(new);
     }

@@ -104,7 +104,9 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
 fn security_options(daemon: &Daemon) -> Vec<String> {
     let config = daemon.engine.config();
     let all = [
+        ("apparmor", gantry_engine::apparmor::is_enabled()),
         ("seccomp,profile=builtin", true),
+        ("selinux", config.selinux),
         ("userns", config.remap.is_some()),
         ("rootless", daemon.settings.isolation.is_rootless),
         ("cgroupns", true),
@@ -113,7 +115,8 @@ fn security_options(daemon: &Daemon) -> Vec<String> {
 }
 
 fn generic_resources(daemon: &Daemon) -> Option<Vec<serde_json::Value>> {
-    let offers = crate::executor::generic::offers(&daemon.settings.isolation.resources, &daemon.engine.devices());
+    let offers =
+        crate::executor::generic::offers(&daemon.settings.isolation.resources, &daemon.engine.devices());
     (!offers.is_empty()).then(|| offers.iter().map(|one| serde_json::json!(one)).collect())
 }
 

@@ -1,0 +1,116 @@
+//! AppArmor: the engine's own profile, and the choice of a container's (apparmor.d(5)).
+
+use crate::error::{Result, io, parameter};
+use gantry_model::container::Security;
+use std::io::Write;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::{Mutex, OnceLock, PoisonError};
+
+/// The name of the engine's profile.
+const OWN: &str = "gantry-default";
+const UNCONFINED: &str = "unconfined";
+const PARSERS: [&str; 3] = ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser", "/usr/bin/apparmor_parser"];
+const LOADED: &str = "/sys/kernel/security/apparmor/profiles";
+
+/// A container may use its files and its network. It may not mount, touch processes with other profiles, or change the kernel
+/// through /proc and /sys, even with the capabilities for it. Parameters of its own namespaces and cgroups stay writable.
+const RULES: &str = "
+  file,
+  capability,
+  network,
+  unix,
+  umount,
+  deny mount,
+
+  signal (receive) peer=unconfined,
+  signal (receive) peer={runc,crun},
+  signal peer=gantry-default,
+  ptrace peer=gantry-default,
+
+  deny /proc/* w,
+  deny /proc/{acpi,asound,bus,driver,fs,irq,scsi}/** w,
+  deny /proc/{kcore,sysrq-trigger} rwlk,
+  deny /proc/sys/{abi,debug,dev,fs,user,vm}/** w,
+  deny /proc/sys/kernel/{[^s],s[^h],sh[^m]}** w,
+
+  deny /sys/[^f]** wlk,
+  deny /sys/fs/{[^c],c[^g]}** wlk,
+  deny /sys/{firmware,kernel/security,devices/virtual/powercap}/** rwlk,
+";
+
+/// The program that loads profiles, if this engine can use AppArmor.
+fn parser() -> Option<&'static str> {
+    static FOUND: OnceLock<Option<&str>> = OnceLock::new();
+    *FOUND.get_or_init(|| {
+        let can_load = gantry_linux::userns::is_hosts() && Path::new(LOADED).exists();
+        PARSERS.into_iter().find(|path| can_load && Path::new(path).exists())
+    })
+}
+
+/// Whether containers get profiles.
+pub fn is_enabled() -> bool {
+    parser().is_some()
+}
+
+/// The name of a container's profile; empty without AppArmor.
+pub(crate) fn profile(security: &Security) -> Result<String> {
+    let name = match security.options.apparmor.as_deref() {
+        None if security.privileged => UNCONFINED,
+        None | Some("docker-default") => OWN,
+        Some(name) => name,
+    };
+    match name {
+        _ if is_enabled() => Ok(name.to_owned()),
+        OWN | UNCONFINED => Ok(String::new()),
+        _ => Err(parameter(format!("apparmor={name}: AppArmor is not enabled on this host"))),
+    }
+}
+
+/// What the runtime is told of a profile.
+pub(crate) fn for_runtime(profile: &str) -> Option<String> {
+    (!matches!(profile, "" | UNCONFINED)).then(|| profile.to_owned())
+}
+
+/// Makes sure that the kernel has a profile. The engine's own replaces that of an earlier version, and comes back if the
+/// host's tools have removed it. Blocks.
+pub(crate) fn ensure(profile: &str) -> Result<()> {
+    static IS_CURRENT: Mutex<bool> = Mutex::new(false);
+    let Some(parser) = parser().filter(|_| profile != UNCONFINED) else { return Ok(()) };
+    let mut is_current = IS_CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
+    let loaded = std::fs::read_to_string(LOADED).map_err(io("read", LOADED))?;
+    let is_loaded =
+        loaded.lines().any(|line| line.rsplit_once(" (").is_some_and(|(name, _)| name == profile));
+    if profile != OWN && !is_loaded {
+        return Err(parameter(format!(
+            "apparmor={profile}: the kernel has no such profile; load it with apparmor_parser"
+        )));
+    }
+    if profile == OWN && !(is_loaded && *is_current) {
+        load(parser).map_err(io("load the profile gantry-default with", parser))?;
+        *is_current = true;
+    }
+    Ok(())
+}
+
+fn load(parser: &str) -> std::io::Result<()> {
+    // If the engine has a profile itself, it must still be able to stop containers.
+    let own = std::fs::read_to_string("/proc/self/attr/apparmor/current").unwrap_or_default();
+    let own = own.rsplit_once(" (").map_or(UNCONFINED, |(name, _)| name);
+    let text = format!(
+        "profile {OWN} flags=(attach_disconnected,mediate_deleted) {{{RULES}  signal (receive) peer={own:?},\n}}\n"
+    );
+    let mut command = Command::new(parser);
+    command
+        .args(["--replace", "--skip-cache"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped());
+    let mut child = command.spawn()?;
+    let written = child.stdin.take().map_or(Ok(()), |mut input| input.write_all(text.as_bytes()));
+    let output = child.wait_with_output()?;
+    match output.status.success() {
+        true => written,
+        false => Err(std::io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
+    }
+}

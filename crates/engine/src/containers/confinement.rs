@@ -1,0 +1,88 @@
+//! What the kernel's security modules are told about a container.
+
+use super::Containers;
+use crate::container::Container;
+use crate::error::Result;
+use crate::record::Record;
+use crate::spec::Surroundings;
+use crate::view::Confinement;
+use crate::{apparmor, selinux};
+use gantry_model::container::{IpcMode, MountSource, PidMode, Spec};
+use gantry_runtime::oci;
+
+impl Containers {
+    /// Decides it for a new container. Its labels stay, because files get them.
+    pub(super) fn confinement(&self, spec: &Spec) -> Result<Confinement> {
+        let (process_label, mount_label) = self.labels(spec)?.unwrap_or_default();
+        Ok(Confinement { apparmor_profile: apparmor::profile(&spec.security)?, process_label, mount_label })
+    }
+
+    fn labels(&self, spec: &Spec) -> Result<Option<(String, String)>> {
+        let asked = &spec.security.options.label;
+        if !self.context.config.selinux || asked.disable {
+            return Ok(None);
+        }
+        // With a label of its own, it could not use what it shares.
+        match (&spec.pid, &spec.ipc) {
+            _ if *asked != Default::default() => {}
+            _ if spec.security.privileged => return Ok(None),
+            (PidMode::Host, _) | (_, Some(IpcMode::Host)) => return Ok(None),
+            (PidMode::Container(other), _) | (_, Some(IpcMode::Container(other))) => {
+                let theirs = self.directory.find(other)?.record().confinement.clone();
+                return Ok(Some((theirs.process_label, theirs.mount_label)));
+            }
+            _ => {}
+        }
+        let all = self.directory.all();
+        let used: Vec<String> =
+            all.iter().map(|other| other.record().confinement.process_label.clone()).collect();
+        Ok(Some(selinux::labels(&selinux::contexts(), asked, &selinux::new_level(&used))))
+    }
+
+    /// Adds it to the configuration of a run, loads the profile, and labels the files. Blocks.
+    pub(super) fn confine(
+        &self,
+        container: &Container,
+        record: &Record,
+        around: &Surroundings,
+        config: &mut oci::Spec,
+    ) -> Result<()> {
+        // The host may have got or lost AppArmor since the container was made.
+        let profile = apparmor::profile(&record.spec.security)?;
+        apparmor::ensure(&profile)?;
+        let now = Confinement { apparmor_profile: profile, ..record.confinement.clone() };
+        self.context.confine(&now, config.process.get_or_insert_default());
+        if self.context.config.selinux && !now.mount_label.is_empty() {
+            config.linux.get_or_insert_default().mount_label = Some(now.mount_label.clone());
+            self.label_files(record, around, &now.mount_label)?;
+        }
+        container.record().confinement = now;
+        Ok(())
+    }
+
+    fn label_files(&self, record: &Record, around: &Surroundings, own: &str) -> Result<()> {
+        let shared = selinux::shared(own);
+        let shm = around.shm.iter().filter(|_| record.spec.ipc == Some(IpcMode::Shareable));
+        // Containers that join its network get the same files in /etc.
+        around.etc.iter().try_for_each(|(_, path)| selinux::relabel(path, &shared))?;
+        around
+            .files
+            .iter()
+            .map(|(_, path)| path)
+            .chain(shm)
+            .try_for_each(|path| selinux::relabel(path, own))?;
+        for (mount, source) in &around.mounts {
+            let says = |word| mount.mode.split(',').any(|option| option == word);
+            match &mount.source {
+                MountSource::Image { .. } | MountSource::Tmpfs { .. } => {}
+                _ if says("Z") => selinux::relabel(source, own)?,
+                MountSource::Bind { .. } if says("z") => selinux::relabel(source, &shared)?,
+                MountSource::Volume { name, .. } if self.volumes.is_plain(name) => {
+                    selinux::relabel(source, &shared)?
+                }
+                MountSource::Bind { .. } | MountSource::Volume { .. } => {}
+            }
+        }
+        Ok(())
+    }
+}
