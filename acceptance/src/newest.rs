@@ -12,11 +12,15 @@ pub fn docker() -> Result<PathBuf, String> {
     programs("forky", &DOCKER, "usr/libexec/docker/cli-plugins/docker-compose")
 }
 
+/// A path beside this program.
+pub fn beside(name: &str) -> Result<PathBuf, String> {
+    std::env::current_exe().map(|own| own.with_file_name(name)).map_err(|e| format!("find this program: {e}"))
+}
+
 /// The folder that stands for `/` with these packages. They are downloaded once, and kept beside this program under a name.
 /// A file shows that the last of them is there.
 pub fn programs(name: &str, packages: &[&str], shown_by: &str) -> Result<PathBuf, String> {
-    let own = std::env::current_exe().map_err(|e| format!("find this program: {e}"))?;
-    let folder = own.with_file_name(name);
+    let folder = beside(name)?;
     let tree = folder.join("tree");
     if tree.join(shown_by).exists() {
         return Ok(tree);

@@ -31,9 +31,9 @@ const USAGE: &str = "cargo xtask COMMAND
                    with --kills N [--seed N]: so many deaths of the daemon in the suite kills, in place of 30
   demo             three nodes on this machine, a service on them, one node killed; --keep leaves it running
   vm [NAME…]       the runtime in virtual machines with Debian's cloud kernel and cgroup v2 only, by software emulation: guests
-                   runtime (its tests), oci (the conformance suite), selinux, checkpoint (with criu), systemd; or
-                   parts of the names of programs or cases
-  bench [NAME…]    tables with both sides from one run; names: runtime, engine, images, build, applications, network, memory,
+                   runtime (its tests), oci (the conformance suite), selinux, checkpoint (with criu), systemd;
+                   the whole engine with quotas and AppArmor or with SELinux: engine, engine-selinux; or parts of the names of programs or cases
+  bench [NAME…]    tables with both sides from one run; names: runtime, engine, rootless, images, build, applications, network, memory,
                    router, functions, day, jobs, resting (100 000 jobs), services, burst, planner, starts (with --count N, default 10000: containers in a row),
                    switching (or its parts switching-pulls, switching-logs, switching-idle)
   fuzz [TARGET…]   random input for what reads foreign bytes, --seconds N for each target (60)";

@@ -6,6 +6,7 @@
 
 mod console;
 mod debian;
+mod engine;
 mod guests;
 mod initramfs;
 mod kernel;
@@ -29,7 +30,11 @@ pub fn run_all(args: &[String]) -> Outcome {
     make_folder(&folder)?;
     let kernel = kernel::get(&folder)?;
     let (chosen, filters) = guests::choose(args);
-    let built = programs::build(&folder, &chosen)?;
+    let has_engine = |guest: &&Guest| guest.root == Root::Engine;
+    let built = if chosen.iter().all(has_engine) { Vec::new() } else { programs::build(&folder, &chosen)? };
+    if chosen.iter().any(has_engine) {
+        engine::build(&folder)?;
+    }
     let mut failed = Vec::new();
     for guest in chosen {
         let start = std::time::Instant::now();
@@ -51,15 +56,16 @@ fn try_guest(
 ) -> Outcome {
     let archive = folder.join(format!("{}.cpio", guest.name));
     pack(guest, kernel, programs, folder, filters)?.write(&archive)?;
-    let disk = match guest.root {
+    let disks = match guest.root {
         Root::Memory => {
             let disk = folder.join("disk.ext4");
             make_disk(&disk)?;
-            disk
+            vec![disk]
         }
-        Root::Debian { .. } => debian::disk(folder)?,
+        Root::Engine => engine::disks(folder)?,
+        Root::Debian { .. } => vec![debian::disk(folder)?],
     };
-    console::watch(boot(guest, kernel, &archive, &disk)?, guest.limit)
+    console::watch(boot(guest, kernel, &archive, &disks)?, guest.limit)
 }
 
 fn make_folder(path: &Path) -> Outcome {
@@ -84,7 +90,11 @@ fn pack(
     archive.file("/init", 0o755, include_bytes!("vm/init.sh"));
     archive.file("/sbin-init", 0o755, include_bytes!("vm/run.sh"));
     archive.copy("/bin/busybox", Path::new("/bin/busybox"))?;
-    for (number, module) in kernel.modules(guest.without)?.iter().enumerate() {
+    let more = if guest.root == Root::Engine { engine::MODULES } else { &[] };
+    if guest.root == Root::Engine {
+        engine::pack(&mut archive, guest, folder)?;
+    }
+    for (number, module) in kernel.modules(guest.without, more)?.iter().enumerate() {
         // The numbers keep the modules in dependency order.
         let name = module.file_name().unwrap_or_default().to_string_lossy();
         archive.copy(&format!("/modules/{number:02}-{name}"), module)?;
@@ -134,8 +144,11 @@ fn compile_profile(folder: &Path, name: &str, text: &str) -> Result<Vec<u8>, Str
 /// Compiles the guest's policy to the binary form that the kernel loads.
 fn compile_policy(folder: &Path) -> Result<Vec<u8>, String> {
     let (source, policy) = (folder.join("policy.cil"), folder.join("policy"));
-    std::fs::write(&source, include_str!("vm/policy.cil"))
-        .map_err(|e| format!("write {}: {e}", source.display()))?;
+    let names: Vec<String> = (0..1024).map(|number| format!("c{number}")).collect();
+    let categories: String = names.iter().map(|name| format!("(category {name})\n")).collect();
+    let text =
+        format!("{}{categories}(categoryorder ({}))\n", include_str!("vm/policy.cil"), names.join(" "));
+    std::fs::write(&source, text).map_err(|e| format!("write {}: {e}", source.display()))?;
     // The newest policy version that Linux 6.1 supports.
     let mut command = Command::new("/usr/bin/secilc");
     run(command.args(["-c", "33", "-f", "/dev/null", "-o"]).arg(&policy).arg(&source))?;
@@ -146,16 +159,20 @@ fn boot(
     guest: &Guest,
     kernel: &kernel::Kernel,
     archive: &Path,
-    disk: &Path,
+    disks: &[PathBuf],
 ) -> Result<std::process::Child, String> {
     let line = guest.kernel_line();
-    // A guest's writes to the disk are discarded, so the next guest finds the disk unchanged.
-    let drive = format!("if=none,id=disk,format=raw,snapshot=on,file={}", disk.display());
     let mut command = Command::new("/usr/bin/qemu-system-x86_64");
     command.args(["-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "2", "-m", "1536"]);
     command.args(["-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio"]);
     command.arg("-kernel").arg(&kernel.image).arg("-initrd").arg(archive).args(["-append", &line]);
-    command.args(["-drive", &drive, "-device", "virtio-blk-pci,drive=disk"]);
+    for (number, disk) in disks.iter().enumerate() {
+        // A guest's writes to the disk are discarded, so the next guest finds the disk unchanged.
+        command
+            .arg("-drive")
+            .arg(format!("if=none,id=disk{number},format=raw,snapshot=on,file={}", disk.display()));
+        command.arg("-device").arg(format!("virtio-blk-pci,drive=disk{number}"));
+    }
     command.stdin(Stdio::null()).stdout(Stdio::piped());
     eprintln!("+ qemu-system-x86_64 with {} for {}", kernel.release, guest.name);
     command.spawn().map_err(|e| format!("start qemu-system-x86_64: {e}"))

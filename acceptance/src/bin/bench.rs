@@ -2,8 +2,8 @@
 //! fail for being slow.
 
 use acceptance::bench::{
-    applications, build, burst, day, engine, functions, images, jobs, memory, network, router, runtime,
-    services, starts, switching,
+    applications, build, burst, day, engine, functions, images, jobs, memory, network, rootless, router,
+    runtime, services, starts, switching,
 };
 use std::process::ExitCode;
 
@@ -13,6 +13,7 @@ type Bench = (&'static str, fn() -> Result<(), String>);
 const ALL: &[Bench] = &[
     ("runtime", runtime::run),
     ("engine", engine::run),
+    ("rootless", rootless::run),
     ("images", images::run),
     ("build", build::run),
     ("applications", applications::run),

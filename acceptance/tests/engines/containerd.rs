@@ -1,8 +1,8 @@
 //! containerd with its own client ctr. Its runc shim calls our runtime.
 
 use crate::Engines;
-use crate::pen::{Pen, finish};
 use acceptance::docker::Answer;
+use acceptance::pen::{Pen, finish};
 use acceptance::suite::Case;
 use acceptance::{image, terminal, wait};
 use std::path::Path;

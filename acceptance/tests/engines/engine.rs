@@ -1,8 +1,8 @@
 //! An engine with the command line of `docker run`: Debian's dockerd or Podman, in a pen, configured to use
 //! one runtime.
 
-use crate::pen::{Pen, finish};
 use acceptance::docker::{self, Answer};
+use acceptance::pen::{Pen, finish};
 use acceptance::{image, terminal, wait};
 use std::path::Path;
 use std::process::Command;

@@ -41,7 +41,7 @@ fn input_reaches_the_program(engine: &Engine) {
     let file = tempfile::NamedTempFile::new().unwrap_or_else(|e| panic!("make a file: {e}"));
     std::fs::write(file.path(), "through the runtime\n").unwrap_or_else(|e| panic!("write: {e}"));
     let input = std::fs::File::open(file.path()).unwrap_or_else(|e| panic!("open: {e}"));
-    let answer = crate::pen::finish(command.stdin(input));
+    let answer = acceptance::pen::finish(command.stdin(input));
     assert_eq!((answer.code, answer.out.as_str()), (0, "THROUGH THE RUNTIME\n"), "{}", answer.err);
 }
 
@@ -174,7 +174,7 @@ fn many_start_at_once(engine: &Engine) {
         let started: Vec<_> = (0..6)
             .map(|_| {
                 let mut command = engine.command(&line.split_whitespace().collect::<Vec<_>>());
-                scope.spawn(move || crate::pen::finish(&mut command))
+                scope.spawn(move || acceptance::pen::finish(&mut command))
             })
             .collect();
         for thread in started {

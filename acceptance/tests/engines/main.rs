@@ -8,7 +8,6 @@ mod containerd;
 mod engine;
 mod lifecycle;
 mod limits;
-mod pen;
 mod podman;
 mod rights;
 mod terminals;

@@ -7,6 +7,8 @@ use std::time::Duration;
 pub enum Root {
     /// A tmpfs with busybox.
     Memory,
+    /// The same with the whole engine, whose checks are in engine.sh.
+    Engine,
     /// A disk with Debian's packages.
     Debian {
         /// The first process.
@@ -88,6 +90,22 @@ pub const GUESTS: &[Guest] = &[
         limit: Duration::from_secs(120),
     },
     Guest {
+        name: "engine",
+        programs: &[],
+        root: Root::Engine,
+        module: Module::AppArmor,
+        without: &[],
+        limit: Duration::from_secs(600),
+    },
+    Guest {
+        name: "engine-selinux",
+        programs: &[],
+        root: Root::Engine,
+        module: Module::SeLinux,
+        without: &[],
+        limit: Duration::from_secs(600),
+    },
+    Guest {
         name: "checkpoint",
         programs: &["checkpoint"],
         root: Root::Debian { first: First::Script },
@@ -115,7 +133,7 @@ impl Guest {
         };
         // The kernel passes parameters that it does not know to the first process, as environment variables.
         let root = match self.root {
-            Root::Memory => "guest_root=memory",
+            Root::Memory | Root::Engine => "guest_root=memory",
             Root::Debian { first: First::Script } => "guest_root=disk guest_first=/sbin-init",
             Root::Debian { first: First::Systemd } => {
                 "guest_root=disk guest_first=/lib/systemd/systemd systemd.unit=gantry-vm.service systemd.firstboot=off \

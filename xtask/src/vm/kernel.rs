@@ -98,12 +98,13 @@ pub fn list(folder: &Path) -> Result<Vec<PathBuf>, String> {
 }
 
 impl Kernel {
-    /// The modules' files in the order in which they are loaded. Modules named in `without` are left out.
-    pub fn modules(&self, without: &[&str]) -> Result<Vec<PathBuf>, String> {
+    /// The modules' files in the order in which they are loaded. Modules named in `without` are left out, and
+    /// `more` come last.
+    pub fn modules(&self, without: &[&str], more: &[&str]) -> Result<Vec<PathBuf>, String> {
         let path = |name: &&str| {
             let path = self.modules.join(format!("{name}.ko"));
             if path.exists() { Ok(path) } else { Err(format!("{} has no module {name}", self.release)) }
         };
-        MODULES.iter().filter(|name| !without.contains(name)).map(path).collect()
+        MODULES.iter().chain(more).filter(|name| !without.contains(name)).map(path).collect()
     }
 }

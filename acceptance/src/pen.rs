@@ -5,9 +5,9 @@
 //! namespace with its own /run, and their interfaces in one network namespace. Cgroups do not end with a
 //! process, so all of them are below one cgroup with the pen's name.
 
-use acceptance::bench::dockerd::children;
-use acceptance::docker::{Answer, answer};
-use acceptance::wait;
+use crate::bench::dockerd::children;
+use crate::docker::{Answer, answer};
+use crate::wait;
 use gantry_linux::cgroup::{Cgroup, Hierarchies};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -44,7 +44,7 @@ impl Pen {
             .args(["--mount", "--pid", "--net", "--fork", "--kill-child", "--propagation", "private"])
             .args(["sh", "-c", SETUP, "sh"])
             .arg(folder.path())
-            .arg(super::gantry_runtime())
+            .arg(crate::nodes::gantry().with_file_name("gantry-runtime"))
             .stdin(Stdio::null())
             .spawn()
             .unwrap_or_else(|e| panic!("start unshare: {e}"));
@@ -125,7 +125,7 @@ impl Drop for Pen {
 
 /// Runs a command until it exits and returns its result, whether it succeeds or fails.
 pub fn finish(command: &mut Command) -> Answer {
-    answer(acceptance::wait::output(command).unwrap_or_else(|e| panic!("start {command:?}: {e}")))
+    answer(wait::output(command).unwrap_or_else(|e| panic!("start {command:?}: {e}")))
 }
 
 fn open_to_all(folder: &Path) {

@@ -1,0 +1,54 @@
+//! `run --rm` of an ordinary user, from the start of the client to its end: Gantry and the newest Podman in turn.
+
+use super::{median_ms, table, timed};
+use crate::machine::{Machine, Owner};
+use crate::nodes::IMAGE;
+use crate::pen::finish;
+use crate::{image, newest};
+use std::time::Duration;
+
+const ROUNDS: usize = 20;
+/// Podman needs a newer C library than the system may have, so it gets a Debian of its own.
+const TREE: &str = "test -e \"$1\" || { rm -rf \"$1.half\" && mmdebstrap --quiet --variant=essential --dpkgopt=force-unsafe-io \
+                    --aptopt=\"$(apt-config dump Acquire::Check-Valid-Until)\" --include=podman,crun,passt,uidmap \
+                    forky \"$1.half\" http://deb.debian.org/debian && mv \"$1.half\" \"$1\"; }";
+/// It sees the machine's accounts and the user's home. A process in a chroot may make no user namespace, so the root is moved.
+const ENTER: &str = r#"set -e; mount --bind "$1" /mnt; mkdir -p "/mnt$HOME"
+for path in /proc /sys /dev /run /tmp /etc/passwd /etc/group /etc/subuid /etc/subgid; do mount --rbind $path /mnt$path; done
+cd /mnt; pivot_root . mnt; echo $$ > "$HOME/podman.pid"; exec sleep infinity"#;
+
+/// Measures and prints the result.
+pub fn run() -> Result<(), String> {
+    let tree = newest::beside("forky-podman")?;
+    crate::packages::printed(std::process::Command::new("sh").args(["-c", TREE, "sh"]).arg(&tree));
+    let mut machine = Machine::up(Owner::User, "");
+    let mut holder = machine.pen.daemon("unshare");
+    machine.pen.start(holder.args(["--mount", "sh", "-c", ENTER, "sh"]).arg(&tree), "podman.log");
+    let pid = crate::wait::until("Podman's root", Duration::from_secs(20), || {
+        Some(machine.pen.read("podman.pid"))
+            .filter(|pid| !pid.is_empty())
+            .ok_or_else(|| machine.pen.read("podman.log"))
+    });
+    let call = |program: &str, line: &str| {
+        let target = if program == "podman" { pid.trim() } else { "1" };
+        let answer = finish(machine.of_user_in(target).arg(program).args(line.split_whitespace()));
+        if answer.code == 0 { Ok(answer.out) } else { Err(format!("{program} {line}: {}", answer.err)) }
+    };
+    let archive = machine.path("sample.tar");
+    std::fs::write(&archive, image::sample_rootfs())
+        .map_err(|e| format!("write {}: {e}", archive.display()))?;
+    call("podman", &format!("import {} {IMAGE}", archive.display()))?;
+    let mut times = [Vec::new(), Vec::new()];
+    for round in 0..ROUNDS + 2 {
+        for (program, times) in ["gantry", "podman"].iter().zip(&mut times) {
+            let taken = timed(|| call(program, &format!("run --rm {IMAGE} /bin/true")))?;
+            times.extend((round >= 2).then_some(taken));
+        }
+    }
+    let [own, other] = times.map(|mut times| median_ms(&mut times));
+    println!("run --rm of /bin/true without root, each with its default network, {ROUNDS} rounds in turn");
+    let row = |name: &str, ms: f64| vec![name.to_owned(), format!("{ms:.1}"), format!("1/{:.1}", ms / own)];
+    let podman = call("podman", "--version")?;
+    table(&["engine", "median ms", "gantry's part of it"], &[row("gantry", own), row(podman.trim(), other)]);
+    Ok(())
+}

@@ -1,0 +1,189 @@
+//! A machine: one daemon in a pen, with accounts and subordinate ids that the real host never sees.
+
+use crate::docker::{Answer, Docker};
+use crate::image::{self, Image};
+use crate::nodes::{self, IMAGE};
+use crate::pen::{Pen, finish};
+use crate::{http, wait};
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+/// The ordinary user's id. Its subordinate users begin at 200000, and its groups at 300000.
+pub const USER: &str = "4242";
+/// The machine's address.
+pub const HOST: &str = "192.0.2.1";
+/// The address of its router, which runs the sample server.
+pub const FAR: &str = "192.0.2.2";
+
+/// Accounts, the executables where the user reaches them, and a network with a neighbour. As with systemd, everybody may ping.
+const SETUP: &str = r#"set -e; cd "$1"
+(cat /etc/passwd; echo "tenant:x:4242:4242::$1/user:/bin/sh") > passwd; (cat /etc/group; echo tenant:x:4242:) > group
+echo tenant:200000:65536 > subuid; echo 4242:300000:65536 > subgid
+for file in passwd group subuid subgid; do mount --bind $file /etc/$file; done
+mkdir -p bin cdi user/run; mount --bind "$2" bin; chown -R 4242:4242 user; chmod 700 user/run
+ip netns add far; ip link add eth0 type veth peer name eth0 netns far
+ip address add 192.0.2.1/24 dev eth0; ip link set eth0 up; ip route add default via 192.0.2.2
+ip -n far address add 192.0.2.2/24 dev eth0; ip -n far link set eth0 up
+echo 0 2147483647 > /proc/sys/net/ipv4/ping_group_range; echo 1024 > /proc/sys/net/ipv4/ip_unprivileged_port_start
+nsenter --net=/run/netns/far bin/sample-server > /dev/null 2>&1 &"#;
+
+/// Who runs the daemon.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Owner {
+    /// Root.
+    Root,
+    /// The ordinary user, with the daemon's own defaults.
+    User,
+}
+
+/// The machine. All of it is removed on drop.
+pub struct Machine {
+    /// Its namespaces and its folder.
+    pub pen: Pen,
+    /// The stock client of its daemon.
+    pub docker: Docker,
+    owner: Owner,
+    flags: String,
+}
+
+impl Machine {
+    /// A machine whose daemon does not run yet.
+    pub fn new(owner: Owner, flags: &str) -> Self {
+        let pen = Pen::new("machine");
+        let programs = nodes::gantry().with_file_name("");
+        let answer = finish(pen.command("sh").args(["-c", SETUP, "sh"]).arg(pen.path("")).arg(programs));
+        assert_eq!(answer.code, 0, "set a machine up: {}", answer.err);
+        let docker = Docker::new(&pen.path("user/run/gantry.sock"), &pen.path("config"));
+        Self { pen, docker, owner, flags: flags.to_owned() }
+    }
+
+    /// A machine with a daemon and the sample image.
+    pub fn up(owner: Owner, flags: &str) -> Self {
+        let mut machine = Self::new(owner, flags);
+        machine.start();
+        let image = Image::new(&image::sample_rootfs()).change(r#"CMD ["/sample-server"]"#);
+        image.change("ENV PATH=/usr/bin:/bin").change("STOPSIGNAL SIGKILL").import(&machine.docker, IMAGE);
+        machine
+    }
+
+    /// A path in its folder.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.pen.path(name)
+    }
+
+    /// Gantry's own client.
+    pub fn cli(&self) -> Docker {
+        self.docker.by(nodes::gantry())
+    }
+
+    /// A command of the ordinary user, as after a login.
+    pub fn of_user(&self) -> Command {
+        self.of_user_in("1")
+    }
+
+    /// The same with the mounts of another process of the machine.
+    pub fn of_user_in(&self, pid: &str) -> Command {
+        let (mut command, home) = (self.pen.daemon("nsenter"), self.path("user"));
+        command.args([
+            "--target",
+            pid,
+            "--mount",
+            "setpriv",
+            "--reuid",
+            USER,
+            "--regid",
+            USER,
+            "--clear-groups",
+            "--inh-caps=-all",
+        ]);
+        command
+            .env("HOME", &home)
+            .env("TMPDIR", &home)
+            .env("XDG_RUNTIME_DIR", home.join("run"))
+            .env("USER", "tenant");
+        for variable in ["GANTRY_RUNTIME", "GANTRY_HOST", "DOCKER_HOST", "DOCKER_CONFIG", "XDG_DATA_HOME"] {
+            command.env_remove(variable);
+        }
+        command.env("PATH", format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", self.path("bin").display()));
+        command
+    }
+
+    /// The command that runs the daemon.
+    pub fn daemon(&self) -> Command {
+        let mut command = match self.owner {
+            Owner::Root => self.pen.daemon("env"),
+            Owner::User => self.of_user(),
+        };
+        command.arg(self.path("bin/gantry")).arg("daemon").args(self.flags.split_whitespace());
+        command
+            .arg("--pidfile")
+            .arg(self.path("user/daemon.pid"))
+            .arg("--cdi-spec-dir")
+            .arg(self.path("cdi"));
+        if self.owner == Owner::Root {
+            command.arg("--data-root").arg(self.path("data")).args(["--cgroup-parent", self.pen.parent()]);
+            command.arg("--host").arg(format!("unix://{}", self.docker.socket().display()));
+        }
+        command
+    }
+
+    /// Starts the daemon, and waits until it answers.
+    pub fn start(&mut self) {
+        let mut command = self.daemon();
+        self.pen.start(&mut command, "daemon.log");
+        wait::until("the daemon answers", Duration::from_secs(30), || {
+            let answer = http::try_request(self.docker.socket(), "GET", "/_ping", "text/plain", b"");
+            wait::that(answer.is_some(), self.pen.read("daemon.log"))
+        });
+    }
+
+    /// Sends a signal to the daemon, and waits for its end.
+    pub fn stop(&self, signal: &str) {
+        let pid = self.pen.read("user/daemon.pid");
+        self.sh(&format!("kill -{signal} {pid}"));
+        wait::until("the daemon ends", Duration::from_secs(30), || {
+            wait::that(self.try_sh(&format!("kill -0 {pid}")).code != 0, "it runs")
+        });
+    }
+
+    /// Runs a script as the machine's root, in its folder.
+    pub fn try_sh(&self, script: &str) -> Answer {
+        finish(self.pen.command("sh").args(["-c", &format!("set -e; cd \"$HOME\"; {script}")]))
+    }
+
+    /// The same for one that must succeed. Returns its output.
+    pub fn sh(&self, script: &str) -> String {
+        let answer = self.try_sh(script);
+        assert_eq!(answer.code, 0, "{script}: {}{}", answer.out, answer.err);
+        answer.out.trim_end().to_owned()
+    }
+
+    /// Runs a script in a new container with these flags.
+    pub fn run(&self, flags: &str, script: &str) -> String {
+        let words = ["run", "--rm"].into_iter().chain(flags.split_whitespace());
+        self.docker.ok_args(&words.chain([IMAGE, "sh", "-ec", script]).collect::<Vec<_>>())
+    }
+
+    /// Runs a script in a running container.
+    pub fn exec(&self, container: &str, script: &str) -> String {
+        self.docker.ok_args(&["exec", container, "sh", "-ec", script])
+    }
+
+    /// Writes a file in its folder, and returns the path.
+    pub fn write(&self, name: &str, text: &str) -> String {
+        let path = self.path(name);
+        let written =
+            std::fs::create_dir_all(path.with_file_name("")).and_then(|()| std::fs::write(&path, text));
+        written.unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
+        path.display().to_string()
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.pen.read("daemon.log"));
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Generic resources, with two stand-ins for GPUs.
+
+use crate::{await_text, refuses};
+use acceptance::machine::{HOST, Machine, Owner};
+use acceptance::suite::Case;
+use serde_json::json;
+
+pub const CASES: &[Case<()>] = &[
+    ("a gpu is given to one task and hidden from all others", one_holder),
+    ("an application reserves a gpu and keeps it through an update", application),
+    ("a device that vanishes is an event", vanishing),
+];
+
+/// The nodes are links to devices that every machine has.
+fn with_gpus(flags: &str) -> Machine {
+    let machine = Machine::up(Owner::Root, flags);
+    machine.sh("ln -s /dev/zero gpu0; ln -s /dev/full gpu1");
+    let node = |number| json!({"path": format!("/dev/gpu{number}"), "hostPath": machine.path(&format!("gpu{number}"))});
+    let device = |name: &str, nodes| json!({"name": name, "containerEdits": {"deviceNodes": nodes}});
+    let devices = [
+        device("0", json!([node(0)])),
+        device("GPU-aa", json!([node(0)])),
+        device("1", json!([node(1)])),
+        device("GPU-bb", json!([node(1)])),
+        device("all", json!([node(0), node(1)])),
+    ];
+    let file = json!({"cdiVersion": "0.6.0", "kind": "test.org/gpu", "devices": devices});
+    machine.write("cdi/test.json", &file.to_string());
+    machine
+}
+
+const SHOW: &str = "echo /dev/gpu* $DOCKER_RESOURCE_GPU $DOCKER_RESOURCE_SEAT";
+
+fn task_of(machine: &Machine, service: &str) -> String {
+    await_text(service, || machine.docker.ok(&format!("ps --format {{{{.Names}}}} -f name={service}")))
+}
+
+fn one_holder((): &()) {
+    let mut machine = with_gpus("--node-generic-resource seat=3");
+    let (docker, cli) = (machine.docker.clone(), machine.cli());
+    docker.ok(&format!("swarm init --advertise-addr {HOST}"));
+    let create = "service create -d --no-resolve-image --generic-resource";
+    docker.ok(&format!("{create} gpu=1 --generic-resource seat=2 --name train sample:1"));
+    let train = task_of(&machine, "train");
+    assert_eq!(machine.exec(&train, SHOW), "/dev/gpu0 test.org/gpu=GPU-aa 2");
+    let task = &docker.list("tasks").unwrap()[0];
+    assert_eq!(task["AssignedGenericResources"][0]["NamedResourceSpec"]["Value"], "test.org/gpu=GPU-aa");
+    assert_eq!(machine.run("", SHOW), "/dev/gpu*");
+    assert_eq!(machine.run("--gpus all", SHOW), "/dev/gpu1");
+
+    cli.ok(&format!("{create} gpu=2 --name both sample:1"));
+    let held = format!("{train} has gpu test.org/gpu=GPU-aa");
+    await_text(&held, || docker.ok("service ps --no-trunc both"));
+    assert!(cli.ok("node inspect --pretty self").contains(&format!("seat 2 by {train}")));
+
+    machine.stop("KILL");
+    machine.start();
+    refuses(
+        &docker,
+        "run --rm --device test.org/gpu=0 sample:1 true",
+        &format!("{train} has test.org/gpu=GPU-aa"),
+    );
+    await_text("train", || docker.try_run(["service", "ls"]).out);
+    cli.ok("service update -d --generic-resource-rm gpu train");
+    assert_eq!(machine.exec(&task_of(&machine, "both"), "echo /dev/gpu*"), "/dev/gpu0 /dev/gpu1");
+}
+
+fn application((): &()) {
+    let machine = with_gpus("");
+    let up = |version: u32| {
+        let text = format!(
+            "services:
+  learn:
+    image: sample:1
+    environment: [VERSION={version}]
+    deploy: {{resources: {{reservations: {{generic_resources: [{{discrete_resource_spec: {{kind: gpu, value: 2}}}}]}}}}}}
+"
+        );
+        machine.cli().ok(&format!("up -f {}", machine.write("app/compose.yaml", &text)));
+        machine.exec(&task_of(&machine, "learn"), "echo $VERSION /dev/gpu*")
+    };
+    assert_eq!(up(1), "1 /dev/gpu0 /dev/gpu1");
+    assert_eq!(up(2), "2 /dev/gpu0 /dev/gpu1");
+}
+
+fn vanishing((): &()) {
+    let machine = with_gpus("");
+    let docker = &machine.docker;
+    let events = || docker.ok("events --since 1h --until 0s -f type=device");
+    let offers = || docker.get("info").unwrap()["GenericResources"].to_string();
+    await_text("device add test.org/gpu=1", events);
+    assert!(offers().contains("GPU-aa") && offers().contains("GPU-bb"), "{}", offers());
+    docker.ok("run -d --name user --gpus device=1 sample:1");
+    assert!(!offers().contains("GPU-bb"), "what a container uses can't be reserved");
+    machine.sh("rm gpu0 gpu1");
+    await_text("device remove test.org/gpu=1 (containers=user,", events);
+    assert_eq!(offers(), "null");
+    refuses(docker, "run --rm --gpus all sample:1 true", "gpu0 is gone");
+}

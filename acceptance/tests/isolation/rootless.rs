@@ -1,0 +1,96 @@
+//! The daemon of an ordinary user.
+
+use crate::{await_text, refuses};
+use acceptance::machine::{FAR, HOST, Machine, Owner, USER};
+use acceptance::pen::finish;
+use acceptance::suite::Case;
+use acceptance::wait;
+use std::time::Duration;
+
+pub const CASES: &[Case<()>] = &[
+    ("an ordinary user has networks, ports and ping, also while the daemon is away", networks),
+    ("files keep their owners without root", owners),
+    ("an ordinary user runs an application, and is told what needs root", limits),
+];
+
+fn get(machine: &Machine, address: &str) -> String {
+    machine.try_sh(&format!("bin/sample-server get http://{address}/health")).out
+}
+
+/// Kills a process of this machine by the end of its command line.
+fn kill(machine: &Machine, pattern: &str) {
+    machine.sh(&format!("kill -KILL $(grep -laz '{pattern}' /proc/[0-9]*/cmdline | cut -d/ -f3)"));
+}
+
+fn networks((): &()) {
+    let mut machine = Machine::up(Owner::User, "");
+    let docker = machine.docker.clone();
+    docker.ok("network create net");
+    docker.ok("run -d --name web --network net -p 8080:80 -p 127.0.0.1:8081:80 -p 8082:80/udp sample:1");
+    let pid = docker.inspect("web")["State"]["Pid"].to_string();
+    assert_eq!(machine.sh(&format!("stat -c %u /proc/{pid}")), USER);
+    await_text("ok", || get(&machine, "127.0.0.1:8081"));
+    let from_far =
+        |line: &str| machine.try_sh(&format!("nsenter --net=/run/netns/far bin/sample-server {line}"));
+    assert!(from_far(&format!("get http://{HOST}:8080/")).out.contains("host="));
+    assert_ne!(from_far(&format!("get http://{HOST}:8081/")).code, 0, "it is published for the host alone");
+    assert!(from_far(&format!("udp {HOST}:8082 hello")).out.contains("text=hello"));
+    let client = format!("ping -c1 {FAR} > /dev/null; wget -qO- web/health {FAR}/health {HOST}:8080/health");
+    assert_eq!(machine.run("--network net", &client), "ok\nok\nok");
+    assert_eq!(machine.run("--user 1000", crate::users::PINGERS), "0 65536");
+    assert_eq!(machine.run("--network host", "wget -qO- 127.0.0.1:8081/health"), "ok");
+    refuses(&docker, "run --rm -p 8080:80 sample:1 true", "port is already allocated");
+
+    machine.stop("KILL");
+    assert_eq!(get(&machine, "127.0.0.1:8080"), "ok\n");
+    machine.start();
+    assert_eq!(docker.inspect("web")["State"]["Pid"].to_string(), pid);
+    kill(&machine, "^forwarder$");
+    kill(&machine, "^--config-net$");
+    await_text("ok", || get(&machine, "127.0.0.1:8080"));
+    await_text("ok", || docker.try_run(["exec", "web", "wget", "-qO-", &format!("{FAR}/health")]).out);
+    docker.ok("restart web");
+    await_text("ok", || get(&machine, "127.0.0.1:8080"));
+
+    docker.ok("rm -f web");
+    machine.stop("TERM");
+    wait::until("nothing of the user is left", Duration::from_secs(20), || {
+        let left = machine.try_sh(&format!("ps -o args= -u {USER}")).out;
+        wait::that(left.is_empty(), left)
+    });
+}
+
+fn owners((): &()) {
+    let machine = Machine::up(Owner::User, "");
+    crate::users::owners(&machine);
+    let file = "user/.local/share/gantry/volumes/data/_data/file";
+    assert_eq!(machine.sh(&format!("stat -c %u:%g {file}")), "200069:300028");
+    let own = finish(machine.of_user().args(["gantry", "ps", "--format", "{{.Names}}"]));
+    assert_eq!(own.out, "box\n", "the client finds the user's daemon: {}", own.err);
+}
+
+fn limits((): &()) {
+    let stranger = Machine::new(Owner::User, "");
+    stranger.write("subuid", "");
+    let answer = finish(&mut stranger.daemon());
+    assert!(
+        answer.code != 0 && answer.err.contains("/etc/subuid has no line such as tenant:"),
+        "{}",
+        answer.err
+    );
+
+    let machine = Machine::up(Owner::User, "");
+    let docker = &machine.docker;
+    let info = docker.try_run(["info"]);
+    assert!(info.out.contains("rootless") && info.err.contains("No cgroups"), "{info:?}");
+    docker.ok("run -d --name box sample:1");
+    for line in ["run -m 64m sample:1", "update --cpus 1 box", "pause box", "top box"] {
+        refuses(docker, line, "it needs cgroups");
+    }
+    refuses(docker, "run -p 80:80 sample:1", "ip_unprivileged_port_start");
+    refuses(docker, "create --storage-opt size=1G sample:1", "quotas need root");
+    refuses(docker, "swarm init", "need root");
+    let text = "services: {web: {image: 'sample:1', ports: ['8080:80']}}";
+    machine.cli().ok(&format!("up -f {}", machine.write("app/compose.yaml", text)));
+    await_text("ok", || get(&machine, &format!("{HOST}:8080")));
+}
