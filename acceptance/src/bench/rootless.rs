@@ -13,8 +13,10 @@ const TREE: &str = "test -e \"$1\" || { rm -rf \"$1.half\" && mmdebstrap --quiet
                     --aptopt=\"$(apt-config dump Acquire::Check-Valid-Until)\" --include=podman,crun,passt,uidmap \
                     forky \"$1.half\" http://deb.debian.org/debian && mv \"$1.half\" \"$1\"; }";
 /// It sees the machine's accounts and the user's home. A process in a chroot may make no user namespace, so the root is moved.
+/// Its crun refuses cgroups of both versions at once.
 const ENTER: &str = r#"set -e; mount --bind "$1" /mnt; mkdir -p "/mnt$HOME"
 for path in /proc /sys /dev /run /tmp /etc/passwd /etc/group /etc/subuid /etc/subgid; do mount --rbind $path /mnt$path; done
+umount -l /mnt/sys/fs/cgroup/unified || true
 cd /mnt; pivot_root . mnt; echo $$ > "$HOME/podman.pid"; exec sleep infinity"#;
 
 /// Measures and prints the result.

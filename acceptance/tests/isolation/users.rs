@@ -40,6 +40,7 @@ fn remapped((): &()) {
     let bind = format!("-v {}:/kept", machine.path("kept").display());
     refuses(&docker, &format!("run --rm {bind} sample:1 cat /kept/file"), "Permission denied");
     assert_eq!(machine.run(&format!("{bind} --userns host"), "cat /kept/file"), "secret");
+    machine.run(&format!("-v {}:/new", machine.path("new").display()), "touch /new/file");
     for flag in ["--privileged", "--network host", "--pid host"] {
         refuses(&docker, &format!("run --rm {flag} sample:1 true"), "incompatible with user namespaces");
     }

@@ -75,6 +75,9 @@ pub struct Folder {
     pub device: u64,
     /// … of its inode. Both say that it is still the folder that the client means.
     pub inode: u64,
+    /// Its path, for a daemon without root, which may not look at other processes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
 }
 
 /// An image that was built.

@@ -54,7 +54,7 @@ pub fn is_enabled() -> bool {
 }
 
 /// The name of a container's profile; empty without AppArmor.
-pub(crate) fn profile(security: &Security) -> Result<String> {
+pub fn profile(security: &Security) -> Result<String> {
     let name = match security.options.apparmor.as_deref() {
         None if security.privileged => UNCONFINED,
         None | Some("docker-default") => OWN,

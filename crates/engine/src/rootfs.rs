@@ -110,25 +110,21 @@ pub(crate) fn place<V: Send + Sync + 'static>(
         return Ok(Place { shift, ..Place::new(root, path, on_mount || !read_only) });
     }
     if let Some((mount, rest)) = below_mount(container, path) {
-        let source = match &mount.source {
+        return match &mount.source {
             Source::Bind { path, .. } => {
-                return Ok(Place { shift: remap.cloned(), ..host_place(Path::new(path), rest, mount.rw)? });
+                Ok(Place { shift: remap.cloned(), ..host_place(Path::new(path), rest, mount.rw)? })
             }
             // Containers write a volume's content, so a link in it must not lead out of it.
             Source::Volume { name, subpath, .. } => {
                 let (root, visit) = volume(name)?;
                 let place = volume_place(&root, Path::new(subpath), rest, mount.rw)?;
-                return Ok(Place { _visit: Some(Box::new(visit)), ..place });
+                Ok(Place { _visit: Some(Box::new(visit)), ..place })
             }
             // This mount exists only while the container runs.
             Source::Tmpfs { .. } | Source::Image { .. } => {
-                return Err(Error::NoSuchPath {
-                    path: path.to_owned(),
-                    container: container.id.short().to_owned(),
-                });
+                Err(Error::NoSuchPath { path: path.to_owned(), container: container.id.short().to_owned() })
             }
         };
-        return host_place(&source, rest, mount.rw);
     }
     let rootfs = container.record().rootfs.clone();
     Ok(Place::new(mount(&rootfs, access)?, path, !read_only))

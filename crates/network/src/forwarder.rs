@@ -65,12 +65,13 @@ impl Networks {
     /// Starts the forwarder or finds it again, and watches it.
     pub(crate) fn begin_forwarding(self: &Arc<Self>) -> Result<()> {
         let Some(forwarder) = &self.forwarder else { return Ok(()) };
+        self.start_forwarder()?;
         gantry_helper::watch(Arc::downgrade(self), Arc::clone(&forwarder.process), |networks: &Networks| {
             if let Err(error) = networks.start_forwarder() {
                 tracing::error!(cause = crate::chain(&error), "published ports lead nowhere");
             }
         });
-        self.start_forwarder()
+        Ok(())
     }
 
     fn start_forwarder(&self) -> Result<()> {

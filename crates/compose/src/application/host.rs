@@ -12,7 +12,7 @@ pub fn options(subject: &Subject<'_>, notes: &mut Notes) -> Option<HostOptions> 
     refuse(subject, notes);
     let namespace = |key: &str, given: &Option<Namespace>| match given {
         None => String::new(),
-        Some(Namespace::Private) if key != "ipc" => String::new(),
+        Some(Namespace::Private) if !matches!(key, "ipc" | "userns_mode") => String::new(),
         Some(Namespace::Service(name)) => of_service(subject, name),
         Some(given) => given.to_string(),
     };

@@ -83,7 +83,10 @@ impl Inputs for Here {
 
 /// Opens a folder that the client has open.
 fn open(caller: Caller, folder: &Folder) -> Result<OwnedFd> {
-    let path = PathBuf::from(format!("/proc/{}/fd/{}", caller.0, folder.descriptor));
+    // A daemon without root serves only its own user, whose descriptors are closed to its namespace.
+    let named =
+        folder.path.as_ref().filter(|_| !gantry_linux::userns::is_hosts()).map(|path| format!("{path}/."));
+    let path = PathBuf::from(named.unwrap_or_else(|| format!("/proc/{}/fd/{}", caller.0, folder.descriptor)));
     let failed = |source: std::io::Error| {
         Error::from(Cause::Io { act: "open the client's folder", path: path.clone(), source })
     };

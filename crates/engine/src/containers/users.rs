@@ -87,6 +87,7 @@ impl Containers {
                 own.root = root(&shift);
                 Ok(shift)
             })?;
+        make_bind_sources(record, &shift)?;
         let namespace = match joined {
             Some(users) => users.namespace,
             None => shift.namespace().map_err(io("make a user namespace for", record.id.short()))?,
@@ -152,6 +153,20 @@ impl Containers {
             MountSource::Image { .. } | MountSource::Tmpfs { .. } => false,
         }
     }
+}
+
+/// A folder of the host that is made for the container belongs to its root, who could not write there otherwise.
+fn make_bind_sources(record: &Record, shift: &Shift) -> Result<()> {
+    let (uid, gid) = shift.outside((0, 0)).unzip();
+    for mount in &record.mounts {
+        if let MountSource::Bind { path, create: true, .. } = &mount.source
+            && Path::new(path).symlink_metadata().is_err()
+        {
+            let made = std::fs::create_dir_all(path).and_then(|()| std::os::unix::fs::lchown(path, uid, gid));
+            made.map_err(io("create bind source", path))?;
+        }
+    }
+    Ok(())
 }
 
 /// A copy of a file in memory, beside it. Linux maps the ids of a tmpfs only since 6.3.

@@ -129,6 +129,7 @@ impl<'p> Planner<'p> {
         let image = self.image_of(container)?;
         let (config, host) = (container.config.clone(), container.host_config.clone());
         let mut spec = config::spec(config, host, ReadOnlyDepth::All).map_err(|error| chain(&error))?;
+        check_limits(&spec)?;
         if let Some(label) = spec.program.labels.get_mut(IMAGE).filter(|label| **label == container.image) {
             *label = image.to_string();
         }
@@ -307,6 +308,14 @@ impl<'p> Planner<'p> {
         request.spec.network = first.map_or(NetworkMode::None, |(name, _)| NetworkMode::Named(name.clone()));
         Ok(())
     }
+}
+
+/// Refuses limits that would get lost, or that would fail in the middle of the switch.
+fn check_limits(spec: &Spec) -> Result<(), String> {
+    if spec.disk_limit.is_some() {
+        return Err("it has --storage-opt size, and its files can't be moved into another quota".to_owned());
+    }
+    gantry_engine::apparmor::profile(&spec.security).map(drop).map_err(|error| chain(&error))
 }
 
 fn action(container: &Container, moved: &Move) -> String {

@@ -26,7 +26,8 @@ impl Folders {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let folder = rustix::fs::open(path, flags, Mode::empty()).map_err(failed)?;
         let stat = rustix::fs::fstat(&folder).map_err(failed)?;
-        let known = Folder { descriptor: folder.as_raw_fd(), device: stat.st_dev, inode: stat.st_ino };
+        let path = std::path::absolute(path).ok().and_then(|path| path.into_os_string().into_string().ok());
+        let known = Folder { descriptor: folder.as_raw_fd(), device: stat.st_dev, inode: stat.st_ino, path };
         self.0.push(folder);
         Ok(known)
     }
