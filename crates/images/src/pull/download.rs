@@ -170,7 +170,7 @@ impl Source<'_> {
         pace: &mut Pace,
     ) -> std::result::Result<Fed, ClientError> {
         let digest = &self.descriptor.digest;
-        let (answer, start) = self.client.layer(&self.descriptor, *offset).await?;
+        let (answer, start) = self.client.layer(self.descriptor, *offset).await?;
         let length = answer.headers().get(http::header::CONTENT_LENGTH);
         let length: Option<u64> = length.and_then(|value| value.to_str().ok()?.parse().ok());
         if let Some(length) = length.filter(|length| start.checked_add(*length) != Some(self.descriptor.size))

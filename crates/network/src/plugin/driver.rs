@@ -173,7 +173,7 @@ impl Networks {
                 ("NetworkDriver.RevokeExternalConnectivity", &ids),
             ) {
                 Err(error) if matches!(error.failure(), Some(gantry_plugin::Failure::Unknown)) => {}
-                other => drop(other?),
+                other => other.map(drop)?,
             }
         }
         Ok(())
