@@ -19,6 +19,7 @@ pub mod runtime;
 pub mod services;
 pub mod starts;
 pub mod switching;
+pub mod syslog;
 
 use std::time::{Duration, Instant};
 

@@ -39,6 +39,7 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "chromium", shown_by: &["/usr/bin/chromium"] },
     Package { name: "systemd", shown_by: &["/usr/bin/systemd-analyze"] },
     Package { name: "postgresql", shown_by: &["/usr/lib/postgresql/15/bin/postgres"] },
+    Package { name: "rsyslog-gnutls", shown_by: &["/usr/lib/x86_64-linux-gnu/rsyslog/lmnsd_gtls.so"] },
     Package { name: "libfaketime", shown_by: &["/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"] },
 ];
 

@@ -29,17 +29,17 @@ pub fn run() -> Result<(), String> {
 }
 
 /// A node with the newest dockerd beside it.
-struct Pair {
+pub(super) struct Pair {
     /// Ends before the node, in whose network it runs.
     dockerd: Dockerd,
-    nodes: Nodes,
+    pub nodes: Nodes,
     /// The same client for Gantry and for Docker.
-    sides: [Docker; 2],
+    pub sides: [Docker; 2],
     version: String,
 }
 
 impl Pair {
-    fn start() -> Result<Pair, String> {
+    pub fn start() -> Result<Pair, String> {
         let (tree, nodes) = (newest::docker()?, Nodes::up("bench", 1));
         let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
         let dockerd = Dockerd::start_from(&tree, &netns, &nodes.registry())?;
@@ -52,8 +52,15 @@ impl Pair {
         Ok(Pair { dockerd, nodes, sides, version })
     }
 
+    /// What stands in the command lines of each side's own processes.
+    pub fn marks(&self) -> [String; 2] {
+        // Shims name the socket of their containerd, which lies beside that of dockerd.
+        [self.nodes.run_folder(1), self.dockerd.socket().with_file_name("")]
+            .map(|path| path.display().to_string())
+    }
+
     /// Prints rows of a name, Gantry's figure and Docker's.
-    fn print(&self, rows: &[(&str, [f64; 2])], goal: &str) {
+    pub fn print(&self, rows: &[(&str, [f64; 2])], goal: &str) {
         let row = |(name, [own, other]): &(&str, [f64; 2])| {
             vec![
                 (*name).to_owned(),
@@ -184,11 +191,8 @@ fn check_length(side: &Docker, bytes: usize) -> Result<(), String> {
 /// All processes of each engine with a thousand sleeping containers, without the containers' own.
 pub fn idle() -> Result<(), String> {
     let (pair, count) = (Pair::start()?, scaled(CONTAINERS));
-    let own = pair.nodes.run_folder(1).display().to_string();
-    // Shims name the socket of their containerd, which lies beside that of dockerd.
-    let other = pair.dockerd.socket().with_file_name("").display().to_string();
     let mut figures = [[0.0; 2]; 2];
-    for (index, (side, mark)) in pair.sides.iter().zip([own, other]).enumerate() {
+    for (index, (side, mark)) in pair.sides.iter().zip(pair.marks()).enumerate() {
         let ask = |method: &str, path: String, body: &Value| {
             api::call(side.socket(), method, &path, body).map(drop)
         };

@@ -3,7 +3,7 @@
 
 use acceptance::bench::{
     applications, build, burst, day, engine, functions, images, jobs, memory, network, rootless, router,
-    runtime, services, starts, switching,
+    runtime, services, starts, switching, syslog,
 };
 use std::process::ExitCode;
 
@@ -28,6 +28,7 @@ const ALL: &[Bench] = &[
     ("burst", burst::run),
     ("starts", many_starts),
     ("switching", switching::run),
+    ("syslog", syslog::run),
 ];
 
 /// Parts of benchmarks, which run alone only if they are named.

@@ -132,9 +132,9 @@ fn a_file_for_the_daemon_is_judged_without_a_start(nodes: &Nodes) {
         let output = acceptance::wait::output(&mut command).unwrap_or_else(|e| panic!("judge {text}: {e}"));
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
-    let (fine, told) = judge(r#"{"log-driver": "journald", "default-gateway-v6": "fd00::9"}"#);
+    let (fine, told) = judge(r#"{"log-driver": "awslogs", "default-gateway-v6": "fd00::9"}"#);
     assert!(
-        fine && told.contains("log-driver=journald") && told.contains("default-gateway-v6=fd00::9"),
+        fine && told.contains("log-driver=awslogs") && told.contains("default-gateway-v6=fd00::9"),
         "{told}"
     );
     for (wrong, name) in [

@@ -8,7 +8,7 @@ pub fn names(engine: &Engine, kind: Kind) -> Vec<String> {
     let built_in: &[&str] = match kind {
         Kind::Volume => &["local"],
         Kind::Network => &["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
-        Kind::Log => &["json-file", "local", "none"],
+        Kind::Log => &gantry_engine::log_drivers(),
         Kind::Ipam | Kind::Authorization | Kind::Metrics => &[],
     };
     built_in.iter().map(|name| (*name).to_owned()).chain(engine.config().plugins.names(kind)).collect()

@@ -8,7 +8,7 @@ mod file;
 mod flags;
 mod front;
 mod isolation;
-mod logging;
+pub(crate) mod logging;
 mod own_registry;
 mod reach;
 
@@ -525,7 +525,7 @@ fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
     if panel.tls_cert.is_some() != panel.tls_key.is_some() || is_far && panel.tls_cert.is_none() {
         return Err(SettingsError::PanelWithoutTls);
     }
-    settings.warnings.extend(logging::settle(&mut settings.log_driver, &mut settings.log_opts)?);
+    settings.warnings.extend(logging::settle(&mut settings.log_driver, &mut settings.log_opts));
     let Defaults { bridge_ipv6, bridge_address6, bridge_range6, .. } = &settings.defaults;
     if !bridge_ipv6 && (bridge_address6.is_some() || bridge_range6.is_some()) {
         settings.warnings.push("bip6 and fixed-cidr-v6 have no effect without ipv6=true".to_owned());

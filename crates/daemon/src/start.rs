@@ -65,6 +65,9 @@ pub enum StartError {
     /// The settings are invalid.
     #[error(transparent)]
     Settings(#[from] SettingsError),
+    /// No container could be created with the default log.
+    #[error("use the settings log-driver and log-opts")]
+    LogDefaults(#[source] gantry_engine::Error),
     /// Another daemon uses the data folder.
     #[error(transparent)]
     Lock(#[from] LockError),

@@ -44,6 +44,8 @@ pub struct EngineConfig {
     pub cgroup_parent: String,
     /// Default log driver of containers.
     pub default_log_driver: String,
+    /// Default options of that driver, and of the cache of all drivers. Those of files are the next three.
+    pub default_log_options: BTreeMap<String, String>,
     /// Default size in bytes after which a log is rotated; 0 means never.
     pub default_log_max_size: u64,
     /// Default number of log files that are kept for each container.
@@ -104,6 +106,7 @@ impl EngineConfig {
             default_init: false,
             cgroup_parent: "gantry".to_owned(),
             default_log_driver: "json-file".to_owned(),
+            default_log_options: BTreeMap::new(),
             default_log_max_size: 20 << 20,
             default_log_max_file: 5,
             default_log_compress: true,

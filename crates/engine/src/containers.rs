@@ -162,6 +162,7 @@ impl Containers {
         let mut state = record.state.shown();
         state.pid = container.run().map_or(0, |run| run.pid);
         let has_sandbox = !record.sandbox_key.as_os_str().is_empty();
+        let is_forwarded = crate::log_driver::is_forwarded(&record.spec.log);
         ContainerView {
             id: record.id.clone(),
             name: record.name,
@@ -187,8 +188,8 @@ impl Containers {
                 .map(|m| mounts::view(m, |name| self.volumes.path(name)))
                 .collect(),
             log_path: match record.log {
-                LogChoice::JsonFile { .. } => self.context.log_path(&container.id),
-                LogChoice::None => PathBuf::new(),
+                LogChoice::JsonFile { .. } if !is_forwarded => self.context.log_path(&container.id),
+                _ => PathBuf::new(),
             },
             resolv_conf_path: folder.join("resolv.conf"),
             hostname_path: folder.join("hostname"),

@@ -76,6 +76,7 @@ impl Engine {
     /// Ends the engine's background work, and writes all pending records. All containers keep running.
     pub async fn close(&self) {
         self.context.closing.cancel();
+        self.processes.forwarders.close().await;
         let context = Arc::clone(&self.context);
         let _ = tokio::task::spawn_blocking(move || context.records.close()).await;
     }

@@ -19,7 +19,7 @@
 //! | `request`, `view`, `stats`, `events`, `config`, `error` | requests and answers |
 //!
 //! Tasks: each running container and exec has one that waits for its end, and so has each health check and
-//! each pending restart. One compresses logs, one looks for devices, and a thread commits records. All of them end when [`Engine::close`] is called, but the
+//! each pending restart, and each log that goes to a receiver. One compresses logs, one looks for devices, and a thread commits records. All of them end when [`Engine::close`] is called, but the
 //! containers keep running.
 
 pub mod apparmor;
@@ -64,6 +64,7 @@ pub use error::{Error, ErrorKind, Result};
 pub use events::Event;
 pub use futures_util::future::BoxFuture;
 pub use plugins::{ManagedPlugins, PluginSource};
+pub use log_driver::{check_log_defaults, log_drivers};
 pub use processes::Processes;
 pub use record::Rootfs;
 pub use request::*;

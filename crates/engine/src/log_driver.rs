@@ -1,117 +1,134 @@
-//! Log drivers: where a container's output goes. A driver is chosen by its name.
+//! Log drivers: where a container's output goes. `json-file` and `local` write a file, and `none` does nothing. All others send
+//! it to a receiver (`gantry_logging`), and keep the same kind of file as a cache for `docker logs`.
 
 use crate::config::EngineConfig;
 use crate::error::{Result, parameter};
-use crate::record::LogChoice;
+use crate::record::{LogChoice, Record};
+use gantry_logging::Origin;
 use gantry_model::container::Log;
 use std::collections::BTreeMap;
 
 /// Options of a log in the user's form.
 type Options = BTreeMap<String, String>;
 
-/// Interprets the options of a log.
-trait LogDriver: Sync {
-    /// The instructions for the monitor. Unknown options are refused.
-    fn choose(&self, log: &Log, defaults: &EngineConfig) -> Result<LogChoice>;
+/// The drivers without a receiver.
+const LOCAL: [&str; 3] = ["json-file", "local", "none"];
+/// The beginning of the options for the cache.
+const CACHE: &str = "cache-";
 
-    /// Known options without an effect, as sentences for the user.
-    fn warnings(&self, options: &Options) -> Vec<String>;
+/// The names of the built-in drivers.
+pub fn log_drivers() -> Vec<&'static str> {
+    let mut all = [LOCAL.as_slice(), &gantry_logging::NAMES].concat();
+    all.sort_unstable();
+    all
 }
 
-const DRIVERS: [(&str, &dyn LogDriver); 3] =
-    [("none", &Nowhere), ("json-file", &JsonFile), ("local", &JsonFile)];
-
-/// Whether there is a driver of this name.
-pub(crate) fn exists(name: &str) -> bool {
-    DRIVERS.iter().any(|(known, _)| *known == name)
+/// Whether the output goes to a receiver.
+pub(crate) fn is_forwarded(log: &Log) -> bool {
+    !LOCAL.contains(&log.driver.as_str())
 }
 
-/// Chooses the log of a container. Also returns warnings for the user.
-pub(crate) fn choose(log: &Log, defaults: &EngineConfig) -> Result<(LogChoice, Vec<String>)> {
-    let found = DRIVERS.into_iter().find(|(name, _)| *name == log.driver);
-    let (_, driver) = found
-        .ok_or_else(|| parameter(format!("logger: no log driver named '{}' is registered", log.driver)))?;
-    Ok((driver.choose(log, defaults)?, driver.warnings(&log.options)))
-}
-
-/// The words that Docker takes for yes and no.
-fn switch(text: &str) -> Option<bool> {
-    match text.to_ascii_lowercase().as_str() {
-        "1" | "t" | "true" => Some(true),
-        "0" | "f" | "false" => Some(false),
-        _ => None,
+/// Fills in the daemon's defaults. Its options are those of its own driver, but the cache is the same for all.
+pub(crate) fn complete(log: &mut Log, defaults: &EngineConfig) {
+    if log.driver.is_empty() {
+        log.driver.clone_from(&defaults.default_log_driver);
     }
-}
-
-/// Discards the output.
-struct Nowhere;
-
-impl LogDriver for Nowhere {
-    fn choose(&self, _log: &Log, _defaults: &EngineConfig) -> Result<LogChoice> {
-        Ok(LogChoice::None)
-    }
-
-    fn warnings(&self, _options: &Options) -> Vec<String> {
-        Vec::new()
-    }
-}
-
-/// Docker's json-file format, with rotation. `local` is the same here.
-struct JsonFile;
-
-impl LogDriver for JsonFile {
-    fn choose(&self, log: &Log, defaults: &EngineConfig) -> Result<LogChoice> {
-        const KNOWN: [&str; 10] = [
-            "max-size",
-            "max-file",
-            "labels",
-            "labels-regex",
-            "env",
-            "env-regex",
-            "tag",
-            "compress",
-            "mode",
-            "max-buffer-size",
-        ];
-        if let Some(key) = log.options.keys().find(|key| !KNOWN.contains(&key.as_str())) {
-            return Err(parameter(format!("unknown log opt '{key}' for {} log driver", log.driver)));
+    for (key, value) in &defaults.default_log_options {
+        if if key.starts_with(CACHE) { is_forwarded(log) } else { log.driver == defaults.default_log_driver }
+        {
+            log.options.entry(key.clone()).or_insert_with(|| value.clone());
         }
-        let max_size = match log.options.get("max-size").map(String::as_str) {
-            None => defaults.default_log_max_size,
-            Some("-1") => 0,
-            Some(text) => gantry_model::size::parse(text)
-                .map_err(|error| parameter(format!("invalid log opt max-size: {error}")))?,
-        };
-        let max_file = match log.options.get("max-file") {
-            None => defaults.default_log_max_file,
-            Some(text) => match text.parse() {
-                Ok(count @ 1..=1000) => count,
-                _ => return Err(parameter(format!("invalid log opt max-file: {text:?}; at least 1"))),
-            },
-        };
-        let compress = match log.options.get("compress") {
-            None => defaults.default_log_compress,
-            Some(text) => switch(text)
-                .ok_or_else(|| parameter(format!("invalid log opt compress: {text:?}; true or false")))?,
-        };
-        Ok(LogChoice::JsonFile { max_size, max_file, compress })
     }
+}
 
-    fn warnings(&self, options: &Options) -> Vec<String> {
-        // With these values, the options request the normal behaviour.
-        const ANYWAY: [(&str, &str); 5] = [
-            ("mode", "blocking"),
-            ("max-buffer-size", ""),
-            ("tag", ""),
-            ("labels-regex", ""),
-            ("env-regex", ""),
-        ];
-        let given = ANYWAY.iter().filter_map(|(key, anyway)| options.get_key_value(*key).zip(Some(anyway)));
-        given
-            .filter(|((_, value), anyway)| value.as_str() != **anyway)
-            .map(|((key, value), _)| format!("log option {key}={value} has no effect"))
-            .collect()
+/// Refuses defaults with which no container could be created.
+pub fn check_log_defaults(defaults: &EngineConfig) -> Result<()> {
+    let mut log = Log::default();
+    complete(&mut log, defaults);
+    choose(&log, defaults)?;
+    file(&defaults.default_log_options, CACHE, defaults).map(drop)
+}
+
+/// Chooses the file of a container's log. Unknown options are refused. Also returns warnings for the user.
+pub(crate) fn choose(log: &Log, defaults: &EngineConfig) -> Result<(LogChoice, Vec<String>)> {
+    if log.driver == "none" {
+        return Ok((LogChoice::None, Vec::new()));
     }
+    if is_forwarded(log) {
+        gantry_logging::check(&log.driver, &log.options).map_err(|error| parameter(error.to_string()))?;
+        let cache = file(&log.options, CACHE, defaults)?;
+        let is_disabled = switch(&log.options, "cache-disabled")?.unwrap_or(false);
+        return Ok((if is_disabled { LogChoice::None } else { cache }, Vec::new()));
+    }
+    let is_known = |key: &str| {
+        matches!(key.strip_prefix(CACHE).unwrap_or(key), "max-size" | "max-file" | "compress")
+            || matches!(key, "labels" | "labels-regex" | "env" | "env-regex" | "tag")
+            || matches!(key, "mode" | "max-buffer-size" | "cache-disabled")
+    };
+    if let Some(key) = log.options.keys().find(|key| !is_known(key)) {
+        return Err(parameter(format!("unknown log opt '{key}' for {} log driver", log.driver)));
+    }
+    let origin = Origin { options: log.options.clone(), ..Origin::default() };
+    origin.attributes().map_err(|error| parameter(error.to_string()))?;
+    Ok((file(&log.options, "", defaults)?, warnings(&log.options)))
+}
+
+/// What a receiver may learn about a container.
+pub(crate) fn origin(record: &Record) -> Origin {
+    let mut words = record.spec.program.command_line().into_iter();
+    Origin {
+        driver: record.spec.log.driver.clone(),
+        options: record.spec.log.options.clone(),
+        id: record.id.to_string(),
+        name: format!("/{}", record.name),
+        program: words.next().unwrap_or_default(),
+        arguments: words.collect(),
+        image_id: record.image_id.clone(),
+        image: record.spec.image.clone(),
+        created: record.created,
+        env: record.spec.program.env.clone(),
+        labels: record.spec.program.labels.clone(),
+    }
+}
+
+/// An option with the words that Docker takes for yes and no.
+fn switch(options: &Options, key: &str) -> Result<Option<bool>> {
+    let read = |text: &String| match text.to_ascii_lowercase().as_str() {
+        "1" | "t" | "true" => Ok(true),
+        "0" | "f" | "false" => Ok(false),
+        _ => Err(parameter(format!("invalid log opt {key}: {text:?}; true or false"))),
+    };
+    options.get(key).map(read).transpose()
+}
+
+/// Docker's json-file format with rotation, by the options whose names have a prefix.
+fn file(options: &Options, prefix: &str, defaults: &EngineConfig) -> Result<LogChoice> {
+    let max_size = match options.get(&format!("{prefix}max-size")).map(String::as_str) {
+        None => defaults.default_log_max_size,
+        Some("-1") => 0,
+        Some(text) => gantry_model::size::parse(text)
+            .map_err(|error| parameter(format!("invalid log opt {prefix}max-size: {error}")))?,
+    };
+    let max_file = match options.get(&format!("{prefix}max-file")) {
+        None => defaults.default_log_max_file,
+        Some(text) => match text.parse() {
+            Ok(count @ 1..=1000) => count,
+            _ => return Err(parameter(format!("invalid log opt {prefix}max-file: {text:?}; at least 1"))),
+        },
+    };
+    let compress = switch(options, &format!("{prefix}compress"))?.unwrap_or(defaults.default_log_compress);
+    Ok(LogChoice::JsonFile { max_size, max_file, compress })
+}
+
+/// Options that have no effect on a file, as sentences for the user.
+fn warnings(options: &Options) -> Vec<String> {
+    // With these values, the options request the normal behaviour.
+    const ANYWAY: [(&str, &str); 3] = [("mode", "blocking"), ("max-buffer-size", ""), ("tag", "")];
+    let given = ANYWAY.iter().filter_map(|(key, anyway)| options.get_key_value(*key).zip(Some(anyway)));
+    given
+        .filter(|((_, value), anyway)| value.as_str() != **anyway)
+        .map(|((key, value), _)| format!("log option {key}={value} has no effect"))
+        .collect()
 }
 
 #[cfg(test)]
@@ -139,7 +156,9 @@ mod tests {
         ));
         assert!(read("json-file", "compress", "zstd").is_err());
         assert!(read("json-file", "colour", "red").is_err());
-        assert!(read("splunk", "max-file", "1").is_err());
+        assert!(read("syslog", "max-file", "1").is_err());
+        assert!(matches!(read("syslog", "cache-max-file", "2"), Ok(LogChoice::JsonFile { max_file: 2, .. })));
+        assert!(matches!(read("syslog", "cache-disabled", "true"), Ok(LogChoice::None)));
     }
 
     #[test]
@@ -148,6 +167,6 @@ mod tests {
             [("compress", "true"), ("tag", "x"), ("mode", "blocking"), ("labels", "a"), ("max-size", "1m")];
         let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let log = Log { driver: "json-file".to_owned(), options };
-        assert_eq!(JsonFile.warnings(&log.options), ["log option tag=x has no effect"]);
+        assert_eq!(warnings(&log.options), ["log option tag=x has no effect"]);
     }
 }

@@ -3,11 +3,13 @@
 mod attach;
 mod early;
 mod exec;
+mod forwarding;
 mod logs;
 
 use crate::context::Context;
 use crate::directory::Directory;
 use exec::Exec;
+use gantry_logging::Forwarders;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
@@ -17,6 +19,8 @@ pub struct Processes {
     context: Arc<Context>,
     directory: Arc<Directory>,
     execs: Arc<Mutex<HashMap<String, Arc<Exec>>>>,
+    /// They send logs to receivers.
+    pub(crate) forwarders: Forwarders,
 }
 
 impl std::fmt::Debug for Processes {
@@ -27,7 +31,8 @@ impl std::fmt::Debug for Processes {
 
 impl Processes {
     pub(crate) fn new(context: Arc<Context>, directory: Arc<Directory>) -> Self {
-        Self { context, directory, execs: Arc::default() }
+        let forwarders = forwarding::forwarders(&context);
+        Self { context, directory, execs: Arc::default(), forwarders }
     }
 
     /// Starts the task that compresses rotated logs.

@@ -44,7 +44,7 @@ pub use proxy::{Proxies, ProxyError};
 pub(crate) use registries::Endpoint;
 pub use registries::{Mirror, MirrorError, Patience, Registries};
 pub use search::{SearchResult, search};
-pub use trust::TrustError;
+pub use trust::{Trust, TrustError};
 
 use challenge::Challenge;
 use registries::Security;

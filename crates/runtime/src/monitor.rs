@@ -1,6 +1,6 @@
 //! The monitor: the process that stays with one container or one exec, and what the engine shares with it.
 //!
-//! `config`, `report`, `frame`, `lease` and `rotation` are the contract with the engine. The rest is the monitor itself.
+//! `config`, `report`, `frame`, `lease`, `queue` and `rotation` are the contract with the engine. The rest is the monitor itself.
 
 mod clients;
 pub mod config;
@@ -9,13 +9,15 @@ pub mod followers;
 pub mod frame;
 mod json_file;
 pub mod lease;
+mod log;
+pub mod queue;
 pub mod report;
 pub mod rotation;
 mod serve;
 mod stdio;
 mod subject;
 
-pub use config::{LogConfig, MonitorConfig, MonitorKind, Overlay, RuntimeChoice};
+pub use config::{LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, RuntimeChoice, WhenFull};
 pub use frame::{Frame, FrameHeader, FrameKind, Subscription};
 pub use report::{ExitStatus, Report};
 pub use serve::Start;

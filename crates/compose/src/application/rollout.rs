@@ -43,10 +43,11 @@ pub fn apply(subject: &Subject<'_>, spec: &mut ServiceSpec, notes: &mut Notes) {
     template.resources = resources(subject, &deploy, notes);
     template.restart_policy = Some(restart(subject, deploy.restart_policy.as_ref()));
     template.placement = placement(subject, &deploy);
-    template.log_driver = subject.service.logging.as_ref().map(|logging| LogDriver {
-        name: if logging.driver.is_empty() { "json-file".to_owned() } else { logging.driver.clone() },
-        options: logging.options.clone(),
-    });
+    template.log_driver = subject
+        .service
+        .logging
+        .as_ref()
+        .map(|logging| LogDriver { name: logging.driver.clone(), options: logging.options.clone() });
 }
 
 fn mode(subject: &Subject<'_>, deploy: &Deploy, notes: &mut Notes) -> ServiceMode {

@@ -47,6 +47,9 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
     if let Some(compress) = settings.log_opts.get("compress") {
         config.default_log_compress = crate::settings::flag("log-opt compress", compress)?;
     }
+    config.default_log_options.clone_from(&settings.log_opts);
+    config.default_log_options.retain(|key, _| !crate::settings::logging::OF_FILES.contains(&key.as_str()));
+    gantry_engine::check_log_defaults(&config).map_err(StartError::LogDefaults)?;
     config.default_ulimits =
         settings.default_ulimits.iter().map(|text| ulimit(text)).collect::<Result<_, _>>()?;
     let defaults = &settings.defaults;

@@ -237,9 +237,7 @@ impl Containers {
         if !spec.resources.device_requests.is_empty() {
             Devices::read(&config.device_folders).choose(&spec.resources.device_requests, &[])?;
         }
-        if spec.log.driver.is_empty() {
-            spec.log.driver.clone_from(&config.default_log_driver);
-        }
+        log_driver::complete(&mut spec.log, config);
         warnings.extend(limits::settle(&mut spec.resources, crate::devices::unified_cgroups()));
         self.check_cgroups(&spec.resources)
     }

@@ -22,7 +22,7 @@ pub type Log = Box<dyn FnOnce(&mut dyn Write) -> std::io::Result<()> + Send>;
 impl Containers {
     /// Whether there is a log driver of this name.
     pub fn has_log_driver(name: &str) -> bool {
-        log_driver::exists(name)
+        log_driver::log_drivers().contains(&name)
     }
 
     /// Refuses what [`Containers::import`] would refuse, as far as that does not depend on other objects.

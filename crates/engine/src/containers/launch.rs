@@ -18,7 +18,7 @@ use crate::record::{LogChoice, Record};
 use crate::run::{self, Launched};
 use crate::spec::{self, Surroundings};
 use gantry_model::container::IpcMode;
-use gantry_runtime::monitor::{LogConfig, MonitorConfig, MonitorKind, Overlay, Report};
+use gantry_runtime::monitor::{LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, Report};
 use gantry_runtime::oci;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
@@ -42,12 +42,14 @@ struct Prepared {
 impl Containers {
     /// Starts the process of a container that does not run. The caller must hold the operation lock.
     pub(super) async fn launch(&self, container: &Arc<Container>) -> Result<Launched> {
-        self.context.starts.take(self.launch_now(container)).await
+        // This may wait for a receiver, which must not hold up other starts.
+        let queue = self.processes.begin_forwarding(container).await?;
+        self.context.starts.take(self.launch_now(container, queue)).await
     }
 
-    async fn launch_now(&self, container: &Arc<Container>) -> Result<Launched> {
+    async fn launch_now(&self, container: &Arc<Container>, queue: Option<QueueConfig>) -> Result<Launched> {
         let launched = match self.begin(container).await {
-            Ok((namespaces, spawned)) => self.launch_in(container, namespaces, spawned).await,
+            Ok((namespaces, spawned)) => self.launch_in(container, namespaces, spawned, queue).await,
             Err(error) => Err(error),
         };
         if launched.is_err() {
@@ -64,6 +66,7 @@ impl Containers {
     /// memory.
     pub(super) async fn after_run(&self, container: &Arc<Container>) {
         self.context.claims.release(container.id.as_str());
+        self.processes.forwarders.end(container.id.as_str());
         self.end_network(container).await;
         let has_mounts = {
             let record = container.record();
@@ -111,11 +114,12 @@ impl Containers {
         container: &Arc<Container>,
         namespaces: Namespaces,
         mut spawned: Spawned,
+        queue: Option<QueueConfig>,
     ) -> Result<Launched> {
         let (this, subject) = (self.clone(), Arc::clone(container));
         let prepared = blocking("preparing a start", move || this.prepare(&subject, namespaces)).await?;
         let Prepared { dir, monitor, around, _users } = prepared;
-        spawned.configure(&monitor).await?;
+        spawned.configure(&MonitorConfig { queue, ..monitor }).await?;
         let pid = match spawned.report().await? {
             Report::Created { pid } => pid,
             Report::Failed { message, exit_code } => {
@@ -228,6 +232,7 @@ impl Containers {
             stdin_once: record.spec.stdin_once,
             console_size: record.spec.console_size,
             log,
+            queue: None,
             lease: record.spec.leased.then(|| self.context.lease_path()),
         })
     }

@@ -38,6 +38,7 @@ impl Containers {
         let mut known = unreadable;
         known.extend(records.iter().map(|r| r.id.to_string()));
         self.sweep(&known).await?;
+        self.processes.forwarders.resume(|id| known.contains(id));
         for record in records {
             self.volumes.hold(record.id.as_str(), &record.mounts);
             self.context.claims.resume(record.id.as_str(), &self.context.run_folder(record.id.as_str()));
@@ -68,6 +69,7 @@ impl Containers {
         let _operation = container.operation.lock().await;
         if was == ContainerStatus::Removing {
             self.context.claims.release(container.id.as_str());
+            self.processes.forwarders.end(container.id.as_str());
             let options = RemoveOptions { force: true, volumes: false, link: false };
             // There is no step from "removing" to itself, so the container first becomes an ended one.
             container.record().state.status = ContainerStatus::Exited;
@@ -85,6 +87,7 @@ impl Containers {
             return;
         }
         self.context.claims.release(container.id.as_str());
+        self.processes.forwarders.end(container.id.as_str());
         match read_exit(&dir) {
             Some(status) if ran || is_news(&container.record(), &status) => {
                 self.note_started(container, &status);

@@ -75,6 +75,8 @@ impl Containers {
 
     async fn begin_transient(&self, request: TransientRequest) -> Result<Transient> {
         let mut spec = request.spec;
+        // The output belongs to the caller, not to the daemon's receiver.
+        "none".clone_into(&mut spec.log.driver);
         self.complete(&mut spec, &mut Vec::new())?;
         check(&spec)?;
         spec.open_stdin = request.stdin;

@@ -76,7 +76,7 @@ pub(super) fn has_authority(folders: &[PathBuf], host: &str) -> bool {
 }
 
 /// Whom to trust, and as who to appear.
-pub(super) struct Trust {
+pub struct Trust {
     private: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
     own: Option<Own>,
@@ -94,19 +94,33 @@ impl Trust {
         let mut trust = Trust { private: Vec::new(), roots: native_roots().clone(), own: None };
         for folder in folders.iter().map(|folder| folder.join(host)) {
             for path in files(&folder, "crt")? {
-                for certificate in certificates("the certificate of an authority", &path)? {
-                    let added = trust.roots.add(certificate.clone());
-                    added.map_err(|source| TrustError::Refused { path: path.clone(), source })?;
-                    trust.private.push(certificate);
-                }
+                trust.add_authorities(&path)?;
             }
             // TLS can present only one certificate: the first by name.
             let own = files(&folder, "cert")?.into_iter().next();
             if let Some(path) = own.filter(|_| trust.own.is_none()) {
-                trust.own = Some(Own::read(path)?);
+                trust.own = Some(Own::read(path.with_extension("key"), path)?);
             }
         }
         Ok(trust)
+    }
+
+    /// For another kind of server: the authorities of one file in place of the host's, and a certificate with its key.
+    pub fn of_files(authorities: Option<&Path>, own: Option<(PathBuf, PathBuf)>) -> Result<Trust> {
+        let roots = if authorities.is_some() { RootCertStore::empty() } else { native_roots().clone() };
+        let own = own.map(|(certificate, key)| Own::read(key, certificate)).transpose()?;
+        let mut trust = Trust { private: Vec::new(), roots, own };
+        authorities.map_or(Ok(()), |path| trust.add_authorities(path))?;
+        Ok(trust)
+    }
+
+    fn add_authorities(&mut self, path: &Path) -> Result<()> {
+        for certificate in certificates("the certificate of an authority", path)? {
+            let added = self.roots.add(certificate.clone());
+            added.map_err(|source| TrustError::Refused { path: path.to_owned(), source })?;
+            self.private.push(certificate);
+        }
+        Ok(())
     }
 
     /// TLS that verifies the server. With `appear`, it presents this node's certificate if there is one.
@@ -141,8 +155,7 @@ impl Trust {
 }
 
 impl Own {
-    fn read(path: PathBuf) -> Result<Own> {
-        let key_path = path.with_extension("key");
+    fn read(key_path: PathBuf, path: PathBuf) -> Result<Own> {
         if !key_path.exists() {
             return Err(TrustError::NoKey { key: key_path, certificate: path });
         }

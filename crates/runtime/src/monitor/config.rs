@@ -28,6 +28,9 @@ pub struct MonitorConfig {
     /// Where output is kept; none keeps nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogConfig>,
+    /// Where output waits for a receiver, besides that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<QueueConfig>,
     /// The file of the lease without which the container must not run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<PathBuf>,
@@ -102,4 +105,25 @@ pub enum LogConfig {
         /// Files kept, the newest included; 0 counts as 1.
         max_file: u32,
     },
+}
+
+/// The queue of lines for a receiver, see [`super::queue`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueConfig {
+    /// Its folder, which exists.
+    pub folder: PathBuf,
+    /// It is full if so many bytes wait.
+    pub limit: u64,
+    /// What happens then.
+    pub when_full: WhenFull,
+}
+
+/// What happens to the output while a queue is full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WhenFull {
+    /// New lines are dropped and counted.
+    Drop,
+    /// It is not read, so the program waits.
+    Wait,
 }

@@ -12,13 +12,14 @@ use std::{
     path::PathBuf,
 };
 
-use super::{LogConfig, followers::Followers, frame::FrameKind, rotation::Turn};
-use crate::clock;
+use jiff::fmt::temporal::DateTimePrinter;
 
-/// Docker cuts longer lines into pieces of this size. Only the last piece ends with the newline.
-pub const LONGEST_LINE: usize = 16 * 1024;
+use super::{LogConfig, followers::Followers, rotation::Turn};
 
-/// A log file and the unfinished lines of both streams.
+/// So many bytes of records are written at once, even if more follow. This bounds the monitor's memory.
+const TOGETHER: usize = 32 * 1024;
+
+/// A log file, and the records that go there next.
 #[derive(Debug)]
 pub struct JsonFile {
     path: PathBuf,
@@ -26,9 +27,8 @@ pub struct JsonFile {
     max_file: u32,
     file: Option<File>,
     size: u64,
-    unfinished: [Vec<u8>; 2],
     dropped: u64,
-    line: Vec<u8>,
+    pending: Vec<u8>,
     followers: Followers,
 }
 
@@ -42,9 +42,8 @@ impl JsonFile {
             max_file: *max_file,
             file: None,
             size: 0,
-            unfinished: [Vec::new(), Vec::new()],
             dropped: 0,
-            line: Vec::new(),
+            pending: Vec::new(),
             followers: Followers::default(),
         };
         // The failure shows as dropped lines.
@@ -66,7 +65,7 @@ impl JsonFile {
             self.followers.hand_out(File::open(&self.path)?.as_fd());
         }
         if last[0] != b'\n' {
-            self.append(b"\n")?;
+            self.append(b"\n").map_err(|(error, _)| error)?;
         }
         Ok(())
     }
@@ -77,39 +76,41 @@ impl JsonFile {
         self.followers.add(socket, present.as_ref().map(AsFd::as_fd));
     }
 
-    /// Takes output; whole lines are written at once.
-    pub fn write(&mut self, kind: FrameKind, mut bytes: &[u8]) {
-        let stream = usize::from(kind == FrameKind::Stderr);
-        while !bytes.is_empty() {
-            let held = self.unfinished[stream].len();
-            let room = LONGEST_LINE - held;
-            let window = &bytes[..bytes.len().min(room)];
-            let (take, whole) = match window.iter().position(|byte| *byte == b'\n') {
-                Some(at) => (at + 1, true),
-                None => (window.len(), window.len() == room),
-            };
-            let (piece, rest) = bytes.split_at(take);
-            bytes = rest;
-            if held == 0 && whole {
-                self.line(stream, piece);
-            } else {
-                self.unfinished[stream].extend_from_slice(piece);
-                if whole {
-                    let line = std::mem::take(&mut self.unfinished[stream]);
-                    self.line(stream, &line);
-                }
-            }
+    /// Takes a line. It is in the file after the next [`JsonFile::flush`].
+    pub fn push(&mut self, stream: &str, time: jiff::Timestamp, text: &[u8]) {
+        self.pending.extend_from_slice(b"{\"log\":\"");
+        escape(text, &mut self.pending);
+        for part in [b"\",\"stream\":\"", stream.as_bytes(), b"\",\"time\":\""] {
+            self.pending.extend_from_slice(part);
+        }
+        // Writing to memory does not fail.
+        let _ = DateTimePrinter::new().print_timestamp(&time, &mut self.pending);
+        self.pending.extend_from_slice(b"\"}\n");
+        // A file that is due is rotated first, and then the next one is empty.
+        let size = if self.is_due() { 0 } else { self.size };
+        let fills = self.max_size > 0 && size + self.pending.len() as u64 >= self.max_size;
+        if fills || self.pending.len() >= TOGETHER {
+            self.flush();
         }
     }
 
-    /// Writes unfinished lines. Call this at the end of the streams.
-    pub fn finish(&mut self) {
-        for stream in 0..2 {
-            let line = std::mem::take(&mut self.unfinished[stream]);
-            if !line.is_empty() {
-                self.line(stream, &line);
-            }
+    /// Writes the pending lines.
+    pub fn flush(&mut self) {
+        if self.pending.is_empty() {
+            return;
         }
+        let mut lines = std::mem::take(&mut self.pending);
+        let ready = self.prepare().map_err(|error| (error, 0));
+        if let Err((_, kept)) = ready.and_then(|()| self.append(&lines)) {
+            self.dropped += lines[kept..].iter().filter(|byte| **byte == b'\n').count() as u64;
+        }
+        lines.clear();
+        self.pending = lines;
+    }
+
+    /// The log has ended.
+    pub fn finish(&mut self) {
+        self.flush();
         self.followers.finish();
     }
 
@@ -118,52 +119,34 @@ impl JsonFile {
         self.dropped
     }
 
-    fn line(&mut self, stream: usize, text: &[u8]) {
-        let mut line = std::mem::take(&mut self.line);
-        line.clear();
-        line.extend_from_slice(b"{\"log\":\"");
-        escape(text, &mut line);
-        line.extend_from_slice(if stream == 0 {
-            b"\",\"stream\":\"stdout\""
-        } else {
-            b"\",\"stream\":\"stderr\""
-        });
-        line.extend_from_slice(b",\"time\":\"");
-        line.extend_from_slice(clock::now().as_bytes());
-        line.extend_from_slice(b"\"}\n");
-        if self.put(&line).is_err() {
-            self.dropped += 1;
-        }
-        self.line = line;
+    fn is_due(&self) -> bool {
+        self.max_size > 0 && self.size >= self.max_size
     }
 
-    fn put(&mut self, line: &[u8]) -> io::Result<()> {
+    fn prepare(&mut self) -> io::Result<()> {
         if self.file.is_none() {
             self.reopen()?;
         }
-        if self.max_size > 0 && self.size > 0 && self.size >= self.max_size {
-            self.rotate()?;
-        }
-        self.append(line)
+        if self.is_due() { self.rotate() } else { Ok(()) }
     }
 
-    fn append(&mut self, line: &[u8]) -> io::Result<()> {
-        let Some(file) = self.file.as_mut() else { return Err(io::ErrorKind::NotFound.into()) };
-        match file.write_all(line) {
-            Ok(()) => {
-                self.size += line.len() as u64;
-                Ok(())
-            }
-            Err(error) => {
-                // Half a line would break every reader. If even this fails, the next opening repairs it. If
-                // another process has emptied the file meanwhile, this must not make it longer.
-                let grown = file.metadata().is_ok_and(|now| now.len() >= self.size);
-                if !grown || file.set_len(self.size).is_err() {
-                    self.file = None;
-                }
-                Err(error)
-            }
+    /// An error comes with the number of bytes that the file has kept.
+    fn append(&mut self, lines: &[u8]) -> Result<(), (io::Error, usize)> {
+        let Some(file) = self.file.as_mut() else { return Err((io::ErrorKind::NotFound.into(), 0)) };
+        let Err(error) = file.write_all(lines) else {
+            self.size += lines.len() as u64;
+            return Ok(());
+        };
+        // Half a line would break every reader. If even this fails, the next opening repairs it. If another
+        // process has emptied the file meanwhile, this must not make it longer.
+        let grown = file.metadata().ok().and_then(|now| now.len().checked_sub(self.size));
+        let written = grown.and_then(|grown| lines.get(..usize::try_from(grown).ok()?)).unwrap_or_default();
+        let kept = written.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        self.size += kept as u64;
+        if grown.is_none() || file.set_len(self.size).is_err() {
+            self.file = None;
         }
+        Err((error, kept))
     }
 
     fn rotate(&mut self) -> io::Result<()> {
@@ -177,6 +160,11 @@ impl JsonFile {
 /// Escapes like Docker's encoder: control characters, quotes, `<>&`, and the two line separators of
 /// JavaScript. Invalid UTF-8 becomes the replacement character.
 fn escape(text: &[u8], out: &mut Vec<u8>) {
+    // Most lines need nothing but the escape of their newline.
+    let is_plain =
+        |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\' | b'<' | b'>' | b'&');
+    let (plain, text) = text.split_at(text.iter().position(|byte| !is_plain(byte)).unwrap_or(text.len()));
+    out.extend_from_slice(plain);
     for chunk in text.utf8_chunks() {
         for character in chunk.valid().chars() {
             match character {
@@ -203,6 +191,10 @@ fn escape(text: &[u8], out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::monitor::{
+        FrameKind,
+        log::{LONGEST_LINE, Log},
+    };
     use std::fs;
 
     struct Folder(PathBuf);
@@ -214,8 +206,9 @@ mod tests {
             Folder(path)
         }
 
-        fn log(&self, max_size: u64, max_file: u32) -> JsonFile {
-            JsonFile::open(&LogConfig::JsonFile { path: self.0.join("log"), max_size, max_file })
+        fn log(&self, max_size: u64, max_file: u32) -> Log {
+            let config = LogConfig::JsonFile { path: self.0.join("log"), max_size, max_file };
+            Log::new(Some(JsonFile::open(&config)), None)
         }
 
         fn lines(&self, name: &str) -> Vec<serde_json::Value> {
@@ -301,8 +294,8 @@ mod tests {
 
     #[test]
     fn lines_that_cannot_be_written_are_counted() {
-        let mut log =
-            JsonFile::open(&LogConfig::JsonFile { path: "/dev/full".into(), max_size: 0, max_file: 1 });
+        let config = LogConfig::JsonFile { path: "/dev/full".into(), max_size: 0, max_file: 1 };
+        let mut log = Log::new(Some(JsonFile::open(&config)), None);
         log.write(FrameKind::Stdout, b"a\nb\n");
         assert_eq!(log.dropped(), 2);
     }

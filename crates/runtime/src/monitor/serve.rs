@@ -24,8 +24,8 @@ use super::{
     ATTACH_SOCKET, CONFIG_FILE, EXIT_FILE, ExitStatus, MonitorConfig, Report,
     clients::{ClientId, Clients},
     frame::{self, FrameKind, Subscription},
-    json_file::JsonFile,
     lease::{Lease, RAN_OUT},
+    log::Log,
     report::{CONFIGURED, START_ORDER},
     stdio::{Read, Streams},
     subject::{self, Subject},
@@ -88,7 +88,7 @@ pub fn run(folder: &Path, start: Start) -> Result<i32> {
     // old one.
     let _ = init::set_oom_score(std::process::id().cast_signed(), OOM_SCORE);
     report(&Report::Created { pid: subject.pid() });
-    let log = config.log.as_ref().map(JsonFile::open);
+    let log = Log::open(&config);
     let started_at = String::new();
     let mut monitor = Monitor {
         folder: folder.to_owned(),
@@ -182,7 +182,7 @@ struct Monitor {
     listener: OwnedFd,
     subject: Subject,
     streams: Streams,
-    log: Option<JsonFile>,
+    log: Option<Log>,
     clients: Clients,
     /// The first client that sent standard input.
     stdin_owner: Option<ClientId>,
@@ -197,8 +197,12 @@ struct Monitor {
 impl Monitor {
     fn serve(&mut self) -> Result<i32> {
         loop {
-            let pause =
-                [self.clients.give_up_slow(Instant::now()), self.children_heard_for(), self.watch_lease()];
+            let pause = [
+                self.clients.give_up_slow(Instant::now()),
+                self.children_heard_for(),
+                self.watch_lease(),
+                self.log.as_mut().and_then(Log::watch),
+            ];
             let pause = pause.into_iter().flatten().min();
             self.forget_gone();
             for (source, flags) in self.wait(pause)? {
@@ -250,7 +254,7 @@ impl Monitor {
         if self.phase == Phase::Created {
             watch.add(Source::Orders, rustix::stdio::stdin(), PollFlags::IN);
         }
-        if !self.clients.hold_output() {
+        if !self.clients.hold_output() && !self.log.as_ref().is_some_and(Log::holds_output) {
             for (index, output) in self.streams.outputs.iter().enumerate() {
                 watch.add(Source::Output(index), output.fd.as_fd(), PollFlags::IN);
             }

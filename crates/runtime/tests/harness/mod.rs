@@ -225,6 +225,7 @@ impl Sandbox {
     pub fn monitor_config(&self) -> MonitorConfig {
         MonitorConfig {
             lease: None,
+            queue: None,
             id: self.id.clone(),
             kind: MonitorKind::Container { bundle: self.bundle(), rootfs: None },
             runtime: RuntimeChoice::Own { root: self.root() },

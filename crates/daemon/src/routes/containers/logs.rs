@@ -9,6 +9,7 @@ use futures_util::StreamExt;
 use gantry_api::stdcopy::{HEADER, Stream as Std, header};
 use gantry_api::time::parse_bound;
 use gantry_engine::{LogLine, LogOptions};
+use gantry_logging::Origin;
 use gantry_model::container::Program;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
@@ -72,15 +73,8 @@ pub(crate) fn tail(text: &str) -> Option<usize> {
 
 /// The output of `--details`: the labels and variables that the log options name.
 fn details(program: &Program, options: &BTreeMap<String, String>) -> String {
-    let named = |option: &str, key: &str| {
-        options.get(option).is_some_and(|names| names.split(',').any(|name| name.trim() == key))
-    };
-    let labels = program.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-    let variables = program.env.iter().filter_map(|variable| variable.split_once('='));
-    let shown: BTreeMap<&str, &str> = labels
-        .filter(|(key, _)| named("labels", key))
-        .chain(variables.filter(|(key, _)| named("env", key)))
-        .collect();
+    let (options, env, labels) = (options.clone(), program.env.clone(), program.labels.clone());
+    let shown = Origin { options, env, labels, ..Origin::default() }.attributes().unwrap_or_default();
     shown.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }
 

@@ -1,0 +1,151 @@
+//! The receivers, on the node's loopback. Each writes what it has understood to a file, as one JSON object on each line.
+
+use crate::SOON;
+use acceptance::nodes::Nodes;
+use acceptance::programs::Programs;
+use acceptance::{packages, wait};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+/// The server of fluentd's own project, and one for GELF. Neither Debian nor conda-forge has fluentd or fluent-bit.
+const NODE: [&str; 2] = ["@fluent-org/logger@1.0.10", "graygelf@2.0.0"];
+
+/// A receiver that runs until it is dropped.
+pub struct Receiver {
+    programs: Programs,
+    file: PathBuf,
+}
+
+/// Writes `ca.crt`, and `server` and `client` with `.crt` and `.key`.
+pub fn make_certificates(nodes: &Nodes) {
+    let write = |name: &str, text: String| fs::write(nodes.path(name), text).expect("a file");
+    let (mut authority, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    authority.distinguished_name.push(DnType::CommonName, "authority");
+    write("ca.crt", authority.self_signed(&key).expect("a certificate").pem());
+    let issuer = Issuer::new(authority, key);
+    for name in ["server", "client"] {
+        let key = KeyPair::generate().expect("a key");
+        let params = CertificateParams::new(["127.0.0.1".to_owned(), format!("{name}.test")]).expect("names");
+        write(&format!("{name}.crt"), params.signed_by(&key, &issuer).expect("a certificate").pem());
+        write(&format!("{name}.key"), key.serialize_pem());
+    }
+}
+
+impl Receiver {
+    /// rsyslog: UDP and TCP at 5514, TLS for clients with a certificate at 6514, and the socket `rsyslog.sock`.
+    pub fn rsyslog(nodes: &Nodes) -> Receiver {
+        let folder = nodes.path("").display().to_string();
+        fs::write(nodes.path("rsyslog.conf"), include_str!("rsyslog.conf").replace("FOLDER/", &folder))
+            .expect("a file");
+        let mut command = Command::new("/usr/sbin/rsyslogd");
+        command.args(["-n", "-iNONE", "-f"]).arg(nodes.path("rsyslog.conf"));
+        let receiver = Receiver::start(nodes, command);
+        for port in [5514, 6514] {
+            await_port(nodes, port);
+        }
+        receiver
+    }
+
+    /// The servers of `servers.js`.
+    pub fn servers(nodes: &Nodes) -> Receiver {
+        let tree = packages::once(env!("CARGO_TARGET_TMPDIR"), "log-receivers", |half| {
+            let mut npm = Command::new("npm");
+            npm.args(["install", "--no-audit", "--no-fund", "--no-save", "--ignore-scripts", "--prefix"]);
+            npm.arg(half).args(NODE);
+            npm
+        });
+        let mut command = Command::new("node");
+        command.args(["--eval", include_str!("servers.js")]).env("NODE_PATH", tree.join("node_modules"));
+        command.current_dir(nodes.path(""));
+        let receiver = Receiver::start(nodes, command);
+        await_port(nodes, 8089);
+        receiver
+    }
+
+    /// Starts a program that prints what it receives.
+    pub fn start(nodes: &Nodes, mut command: Command) -> Receiver {
+        let file = nodes.path("received");
+        let _none = fs::remove_file(&file);
+        command.stdin(Stdio::null()).stdout(File::create(&file).expect("a file"));
+        Receiver { programs: Programs(vec![nodes.spawn_on(1, command)]), file }
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.programs.0[0]), signal).expect("a signal");
+    }
+
+    /// Waits for so many messages with a tag, and returns all that have it.
+    pub fn await_count(&self, tag: &str, count: usize) -> Vec<Value> {
+        self.await_that(tag, |found| found.len() >= count)
+    }
+
+    /// Waits until the messages with a tag are as wanted.
+    pub fn await_that(&self, tag: &str, is_wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> {
+        wait::until(&format!("the messages of {tag}"), SOON, || {
+            let text = fs::read_to_string(&self.file).unwrap_or_default();
+            let all = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+            let found: Vec<Value> = all.filter(|message| message["tag"] == tag).collect();
+            let last = text.lines().last().unwrap_or_default();
+            let told = format!("there are {}, and the last of any tag is {last:.300}", found.len());
+            if is_wanted(&found) { Ok(found) } else { Err(told) }
+        })
+    }
+}
+
+fn await_port(nodes: &Nodes, port: u16) {
+    // A connection that says nothing would make a TLS server complain.
+    let table = format!("/proc/{}/net/tcp", nodes.playground().nodes[0].holder());
+    wait::until(&format!("a receiver at port {port}"), SOON, || {
+        let sockets = fs::read_to_string(&table).unwrap_or_default();
+        wait::that(sockets.contains(&format!(":{port:04X} 00000000:0000 0A")), "nobody listens")
+    });
+}
+
+/// systemd's journal, in folders that only the node's daemon sees.
+pub struct Journal {
+    programs: Programs,
+    holder: String,
+}
+
+impl Journal {
+    pub fn start(nodes: &Nodes) -> Journal {
+        let holder = nodes.playground().nodes[0].holder().to_string();
+        let mut journal = Journal { programs: Programs(Vec::new()), holder };
+        packages::printed(&mut journal.inside("mount -t tmpfs journal /run/systemd"));
+        // Its own files are hidden even from the node, which has the host's /run.
+        let script = "mkdir /run/systemd/journal /run/systemd/run && exec unshare --mount sh -c \
+            'cd /run/systemd && mkdir run/systemd && mount --bind . run/systemd && mount --rbind run /run \
+            && exec /lib/systemd/systemd-journald'";
+        journal.programs.0.push(journal.inside(script).stdout(Stdio::null()).spawn().expect("journald"));
+        journal
+    }
+
+    fn inside(&self, script: &str) -> Command {
+        let mut command = Command::new("nsenter");
+        command.args(["--mount", "--target", &self.holder, "sh", "-c", script]);
+        command
+    }
+
+    /// Waits for so many entries of a container.
+    pub fn await_count(&self, name: &str, count: usize) -> Vec<Value> {
+        let line = format!("journalctl -D /run/systemd/run/log/journal --all -o json CONTAINER_NAME={name}");
+        wait::until("the entries of the journal", SOON, || {
+            let answer =
+                acceptance::docker::answer(wait::output(&mut self.inside(&line)).expect("journalctl"));
+            let found: Vec<Value> =
+                answer.out.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+            if found.len() >= count { Ok(found) } else { Err(format!("{found:?} {}", answer.err)) }
+        })
+    }
+}
+
+impl Drop for Journal {
+    fn drop(&mut self) {
+        let _gone = self.inside("umount --lazy /run/systemd").status();
+    }
+}

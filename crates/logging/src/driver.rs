@@ -1,0 +1,92 @@
+//! The drivers by their names, and the options that all of them have.
+
+use crate::error::{Error, Result};
+use crate::line::Format;
+use crate::options::Options;
+use crate::origin::Origin;
+use crate::route::Route;
+use crate::{fluentd, gelf, journald, splunk, syslog};
+use gantry_runtime::monitor::WhenFull;
+use std::collections::BTreeMap;
+
+/// The drivers of this crate.
+pub const NAMES: [&str; 5] = ["fluentd", "gelf", "journald", "splunk", "syslog"];
+
+/// Bytes that may wait for a receiver. They wait on the disk, so this is more than Docker's megabyte.
+const DEFAULT_BUFFER: u64 = 64 << 20;
+
+/// Options that are read elsewhere: by [`Origin`], and by the engine for the cache.
+const OTHERS: [&str; 9] = [
+    "tag",
+    "labels",
+    "labels-regex",
+    "env",
+    "env-regex",
+    "cache-disabled",
+    "cache-max-size",
+    "cache-max-file",
+    "cache-compress",
+];
+
+/// What is sent with each line.
+pub(crate) struct About<'a> {
+    pub origin: &'a Origin,
+    pub tag: String,
+    pub attributes: BTreeMap<String, String>,
+}
+
+/// What a driver makes of its own options.
+pub(crate) struct Driver {
+    pub format: Box<dyn Format>,
+    pub route: Route,
+    /// Whether the container starts only if its receiver is there; `None`: as its mode says.
+    pub needs_receiver: Option<bool>,
+}
+
+/// All that the options of a log say.
+pub(crate) struct Plan {
+    pub driver: Driver,
+    pub limit: u64,
+    pub when_full: WhenFull,
+}
+
+impl Plan {
+    pub fn of(origin: &Origin) -> Result<Plan> {
+        Plan::read(&About { origin, tag: origin.tag()?, attributes: origin.attributes()? })
+    }
+
+    fn read(about: &About<'_>) -> Result<Plan> {
+        let mut options = Options::new(&about.origin.options);
+        let modes = [("blocking", WhenFull::Wait), ("non-blocking", WhenFull::Drop)];
+        let when_full = options.word("mode", &modes)?.unwrap_or(WhenFull::Drop);
+        let limit = options.size("max-buffer-size")?.filter(|size| *size > 0).unwrap_or(DEFAULT_BUFFER);
+        for key in OTHERS {
+            options.raw(key);
+        }
+        let read = match about.origin.driver.as_str() {
+            "fluentd" => fluentd::driver,
+            "gelf" => gelf::driver,
+            "journald" => journald::driver,
+            "splunk" => splunk::driver,
+            "syslog" => syslog::driver,
+            other => return Err(Error::NoDriver(other.to_owned())),
+        };
+        let driver = read(&mut options, about)?;
+        options.finish(&about.origin.driver)?;
+        Ok(Plan { driver, limit, when_full })
+    }
+
+    pub fn needs_receiver(&self) -> bool {
+        self.driver.needs_receiver.unwrap_or(self.when_full == WhenFull::Wait)
+    }
+}
+
+/// Refuses options that a driver can't use. It neither reads files nor asks the receiver.
+pub fn check(driver: &str, options: &BTreeMap<String, String>) -> Result<()> {
+    let origin = Origin { driver: driver.to_owned(), options: options.clone(), ..Origin::default() };
+    origin.template()?;
+    Plan::read(&About { origin: &origin, tag: String::new(), attributes: origin.attributes()? }).map(drop)
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,66 @@
+//! Why options can't be used, or lines can't be delivered. No error contains a token.
+
+use std::io;
+use std::path::PathBuf;
+
+/// See the module's text.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// There is no driver of this name.
+    #[error("logger: no log driver named '{0}' is registered")]
+    NoDriver(String),
+    /// The driver has no such option.
+    #[error("unknown log opt '{key}' for {driver} log driver")]
+    Unknown {
+        /// The option.
+        key: String,
+        /// The driver.
+        driver: String,
+    },
+    /// The driver needs an option.
+    #[error("the log opt {0} is required")]
+    Missing(&'static str),
+    /// An option has a value that it can't have.
+    #[error("invalid log opt {key}: {why}")]
+    Invalid {
+        /// The option.
+        key: &'static str,
+        /// What is wrong, or what would be right.
+        why: String,
+    },
+    /// The files for TLS can't be used.
+    #[error("set up TLS for the log receiver")]
+    Trust(#[from] gantry_images::client::TrustError),
+    /// The receiver can't be reached, or does not take the lines.
+    #[error("{act} log receiver {receiver}")]
+    Receiver {
+        /// `connect to` or `send to`.
+        act: &'static str,
+        /// Its address.
+        receiver: String,
+        /// The cause.
+        #[source]
+        source: io::Error,
+    },
+    /// The files of a queue can't be used.
+    #[error("{act} the log queue {}", folder.display())]
+    Queue {
+        /// What was tried.
+        act: &'static str,
+        /// Its folder.
+        folder: PathBuf,
+        /// The cause.
+        #[source]
+        source: io::Error,
+    },
+}
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+pub(crate) fn invalid(key: &'static str, why: impl Into<String>) -> Error {
+    Error::Invalid { key, why: why.into() }
+}
+
+pub(crate) fn in_queue(act: &'static str, folder: &std::path::Path) -> impl FnOnce(io::Error) -> Error {
+    move |source| Error::Queue { act, folder: folder.to_owned(), source }
+}

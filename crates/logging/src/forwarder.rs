@@ -1,0 +1,273 @@
+//! A forwarder: the task that sends the lines of one queue to their receiver.
+//!
+//! ```text
+//! read a batch ──► send it, again and again until it is taken ──► move the cursor ──┐
+//!   │   ▲───────────────────────────────────────────────────────────────────────────┘
+//!   └──(none)──► wait for the bell, or end if the container does not run
+//! ```
+
+use crate::driver::{Driver, Plan};
+use crate::error::{Error, Result, in_queue};
+use crate::forwarders::Listener;
+use crate::line::{Batch, Format, Line, Piece, Stream, unique_id};
+use crate::origin::Origin;
+use crate::queue::{self, Reader};
+use crate::route::Connection;
+use gantry_model::error::chain;
+use gantry_runtime::monitor::queue::{Header, Kind};
+use jiff::Timestamp;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// A batch ends after so many bytes. Splunk takes a megabyte at most.
+const BATCH: usize = 256 << 10;
+/// The pause between two tries is a quarter of the time since the first failure, within these limits.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(15));
+
+/// What happened to the lines of a container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Report {
+    /// They can't be delivered now, for this reason. They wait.
+    Failed(String),
+    /// They are delivered again.
+    Resumed,
+    /// So many will never be delivered.
+    Dropped(u64),
+}
+
+/// What the engine has last said about a container.
+pub(crate) struct Subject {
+    pub origin: Arc<Origin>,
+    pub runs: bool,
+}
+
+/// See the module's text.
+pub(crate) struct Forwarder {
+    folder: PathBuf,
+    subject: watch::Receiver<Subject>,
+    closing: CancellationToken,
+    listener: Listener,
+    origin: Arc<Origin>,
+    driver: Driver,
+    reader: Reader,
+    connection: Option<Connection>,
+    /// The long line of each stream whose pieces are being read.
+    pieces: [Option<Piece>; 2],
+    /// Lines that are read and not delivered.
+    held: u64,
+    failing_since: Option<Instant>,
+}
+
+/// Why a forwarder has stopped.
+#[derive(PartialEq, Eq)]
+pub(crate) enum End {
+    /// The container did not run, and nothing was left.
+    Drained,
+    /// The daemon ends.
+    Closing,
+}
+
+impl Forwarder {
+    pub fn new(
+        folder: PathBuf,
+        driver: Driver,
+        subject: watch::Receiver<Subject>,
+        listener: Listener,
+        closing: CancellationToken,
+    ) -> Forwarder {
+        let (origin, reader) = (Arc::clone(&subject.borrow().origin), Reader::open(&folder));
+        let (connection, pieces, failing_since) = Default::default();
+        Forwarder {
+            folder,
+            subject,
+            closing,
+            listener,
+            origin,
+            driver,
+            reader,
+            connection,
+            pieces,
+            held: 0,
+            failing_since,
+        }
+    }
+
+    /// Whether the container was started or has ended since the queue was last read.
+    pub fn has_news(&self) -> bool {
+        self.subject.has_changed().unwrap_or(false)
+    }
+
+    /// Sends lines until there will be no more.
+    pub async fn run(&mut self) -> End {
+        loop {
+            match self.step().await {
+                Ok(None) => {}
+                Ok(Some(end)) => return end,
+                Err(error) => {
+                    if !self.pause_after(&error).await {
+                        return End::Closing;
+                    }
+                }
+            }
+        }
+    }
+
+    async fn step(&mut self) -> Result<Option<End>> {
+        // This is asked before the read, so the last lines of a run are found.
+        let runs = self.look_at_subject()?;
+        let Some(batch) = self.next_batch()? else {
+            if !runs || self.closing.is_cancelled() {
+                if let Some(connection) = self.connection.take() {
+                    connection.close().await;
+                }
+                return Ok(Some(if runs { End::Closing } else { End::Drained }));
+            }
+            tokio::select! {
+                rung = queue::rung(&self.folder) => rung.map_err(in_queue("wait for", &self.folder))?,
+                _ = self.subject.changed() => {}
+                () = self.closing.cancelled() => {}
+            }
+            return Ok(None);
+        };
+        while let Err(error) = self.deliver(&batch).await {
+            if !self.pause_after(&error).await {
+                return Ok(Some(End::Closing));
+            }
+        }
+        self.held = 0;
+        // On a full disk the lines must go on, because that makes room. The next daemon would send some of them again.
+        let _ = self.reader.commit();
+        if self.failing_since.take().is_some() {
+            self.report(Report::Resumed);
+        }
+        if runs && batch.bytes.len() < BATCH {
+            self.closing.run_until_cancelled(tokio::time::sleep(self.driver.route.gathering())).await;
+        }
+        tokio::task::coop::consume_budget().await;
+        Ok(None)
+    }
+
+    /// Returns whether the container runs. It may have another name since its last start.
+    fn look_at_subject(&mut self) -> Result<bool> {
+        let subject = self.subject.borrow_and_update();
+        if !Arc::ptr_eq(&subject.origin, &self.origin) {
+            self.origin = Arc::clone(&subject.origin);
+            self.driver.format = Plan::of(&self.origin)?.driver.format;
+        }
+        Ok(subject.runs)
+    }
+
+    fn next_batch(&mut self) -> Result<Option<Batch>> {
+        let (mut batch, mut dropped) = (Batch::default(), 0);
+        let found = self.reader.read(|header, text| {
+            let format = self.driver.format.as_mut();
+            if header.kind == Kind::Dropped {
+                dropped += tell_dropped(header, text, format, &mut batch);
+                self.pieces = [None, None];
+            } else {
+                encode(header, text, &mut self.pieces, format, &mut batch);
+                self.held += 1;
+            }
+            batch.bytes.len() < BATCH
+        });
+        if dropped > 0 {
+            self.report(Report::Dropped(dropped));
+        }
+        // Lines before an error are read, and so must be sent.
+        let found = !batch.bytes.is_empty() || found.map_err(in_queue("read", &self.folder))?;
+        Ok(found.then_some(batch))
+    }
+
+    async fn deliver(&mut self, batch: &Batch) -> Result<()> {
+        if batch.bytes.is_empty() {
+            return Ok(());
+        }
+        let route = &self.driver.route;
+        // Receivers close connections that are idle. That is no failure if a new one works.
+        let old = match self.connection.take() {
+            Some(mut connection) => {
+                route.send(&mut connection, batch).await.ok().map(|lost| (connection, lost))
+            }
+            None => None,
+        };
+        let (connection, lost) = match old {
+            Some(sent) => sent,
+            None => {
+                let mut connection = route.connect().await?;
+                let lost = route.send(&mut connection, batch).await?;
+                (connection, lost)
+            }
+        };
+        self.connection = Some(connection);
+        if lost > 0 {
+            self.report(Report::Dropped(lost));
+        }
+        Ok(())
+    }
+
+    /// Reports the first of a row of failures, and waits. Returns false if the daemon ends.
+    async fn pause_after(&mut self, error: &Error) -> bool {
+        if self.failing_since.is_none() {
+            self.report(Report::Failed(chain(error)));
+        }
+        let pause =
+            (self.failing_since.get_or_insert_with(Instant::now).elapsed() / 4).clamp(PAUSES.0, PAUSES.1);
+        self.closing.run_until_cancelled(tokio::time::sleep(pause)).await.is_some()
+    }
+
+    /// Gives up the lines that are left.
+    pub fn give_up(&mut self) {
+        let mut left = std::mem::take(&mut self.held);
+        let mut count = |header: Header, text: &[u8]| {
+            left += if header.kind == Kind::Dropped { number(text) } else { 1 };
+            true
+        };
+        while self.reader.read(&mut count).unwrap_or(false) {}
+        self.report(Report::Dropped(left));
+    }
+
+    fn report(&self, report: Report) {
+        (self.listener)(&self.origin, report);
+    }
+}
+
+fn time(header: Header) -> Timestamp {
+    Timestamp::from_nanosecond(header.time.into()).unwrap_or_default()
+}
+
+fn number(text: &[u8]) -> u64 {
+    String::from_utf8_lossy(text).parse().unwrap_or(0)
+}
+
+/// Tells the receiver where lines are missing. Returns how many.
+fn tell_dropped(header: Header, text: &[u8], format: &mut dyn Format, batch: &mut Batch) -> u64 {
+    let note =
+        format!("gantry: {} lines were dropped, because the buffer for this receiver was full", number(text));
+    format.encode(
+        &Line { stream: Stream::Stderr, time: time(header), text: note.as_bytes(), piece: None },
+        batch,
+    );
+    number(text)
+}
+
+fn encode(
+    header: Header,
+    text: &[u8],
+    pieces: &mut [Option<Piece>; 2],
+    format: &mut dyn Format,
+    batch: &mut Batch,
+) {
+    let stream = if header.kind == Kind::Stderr { Stream::Stderr } else { Stream::Stdout };
+    let (whole, open) = (text.strip_suffix(b"\n"), &mut pieces[usize::from(stream == Stream::Stderr)]);
+    if whole.is_none() || open.is_some() {
+        let first = || Piece { id: unique_id(), ordinal: 0, is_last: false, time: time(header) };
+        let piece = open.get_or_insert_with(first);
+        (piece.ordinal, piece.is_last) = (piece.ordinal.saturating_add(1), whole.is_some());
+    }
+    let time = open.as_ref().map_or_else(|| time(header), |piece| piece.time);
+    format.encode(&Line { stream, time, text: whole.unwrap_or(text), piece: open.as_ref() }, batch);
+    open.take_if(|piece| piece.is_last);
+}

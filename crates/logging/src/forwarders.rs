@@ -1,0 +1,181 @@
+//! The queues of a node, each in a folder that is named after its container, and each with one forwarder.
+//!
+//! A queue begins with a start of its container. It ends when the container does not run and everything is delivered, which
+//! may be after the container's removal, or under a later daemon.
+
+use crate::driver::{Driver, Plan};
+use crate::error::{Result, in_queue};
+use crate::forwarder::{End, Forwarder, Report, Subject};
+use crate::origin::Origin;
+use gantry_model::error::chain;
+use gantry_runtime::monitor::QueueConfig;
+use gantry_runtime::monitor::queue::BELL;
+use rustix::fs::{CWD, Mode};
+use std::collections::HashMap;
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// Name of the file with the [`Origin`]. It holds secrets, so only its owner can read it.
+const ORIGIN: &str = "origin.json";
+/// How long the lines of a container that has ended wait for their receiver.
+const PATIENCE: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long a daemon that ends goes on sending.
+const LAST_CALL: Duration = Duration::from_secs(2);
+
+/// Hears what happens to the lines of containers.
+pub type Listener = Arc<dyn Fn(&Origin, Report) + Send + Sync>;
+
+/// See the module's text. Cloning is cheap.
+#[derive(Clone)]
+pub struct Forwarders {
+    folder: PathBuf,
+    listener: Listener,
+    patience: Duration,
+    /// By container id. A folder is removed only under this lock.
+    subjects: Arc<Mutex<HashMap<String, watch::Sender<Subject>>>>,
+    tasks: TaskTracker,
+    closing: CancellationToken,
+}
+
+impl Forwarders {
+    /// The queues in a folder. Those that exist wait for [`Forwarders::resume`].
+    pub fn new(folder: PathBuf, listener: Listener) -> Forwarders {
+        let (subjects, tasks, closing) = Default::default();
+        Forwarders { folder, listener, patience: PATIENCE, subjects, tasks, closing }
+    }
+
+    /// Goes on with the queues that an earlier daemon has left. A container that may run counts as running until
+    /// [`Forwarders::end`].
+    pub fn resume(&self, may_run: impl Fn(&str) -> bool) {
+        for entry in fs::read_dir(&self.folder).into_iter().flatten().flatten() {
+            let origin =
+                fs::read(entry.path().join(ORIGIN)).and_then(|text| Ok(serde_json::from_slice(&text)?));
+            let origin: Result<Origin> = origin.map_err(in_queue("read", &entry.path()));
+            match origin.and_then(|origin| Ok((Plan::of(&origin)?, origin))) {
+                Ok((plan, origin)) => {
+                    let subject = Subject { runs: may_run(&origin.id), origin: Arc::new(origin) };
+                    self.spawn(&mut self.subjects(), plan.driver, subject);
+                }
+                // The rest of a removal, or of a start that never came.
+                Err(_) if !entry.path().join(ORIGIN).exists() => remove(&entry.path()),
+                Err(error) => {
+                    tracing::warn!(error = chain(&error), "the lines of a container can't be delivered");
+                    if !may_run(&entry.file_name().to_string_lossy()) {
+                        remove(&entry.path());
+                    }
+                }
+            }
+        }
+    }
+
+    /// A container starts. Returns the instructions for its monitor.
+    pub async fn begin(&self, origin: Origin) -> Result<QueueConfig> {
+        let plan = Plan::of(&origin)?;
+        plan.driver.route.check_files()?;
+        if plan.needs_receiver() {
+            plan.driver.route.verify().await?;
+        }
+        let folder = self.folder.join(&origin.id);
+        let mut subjects = self.subjects();
+        prepare(&folder, &origin).map_err(in_queue("make", &folder))?;
+        let subject = Subject { origin: Arc::new(origin), runs: true };
+        match subjects.get(&subject.origin.id) {
+            Some(known) => drop(known.send_replace(subject)),
+            None => self.spawn(&mut subjects, plan.driver, subject),
+        }
+        Ok(QueueConfig { folder, limit: plan.limit, when_full: plan.when_full })
+    }
+
+    /// A container's monitor writes no more lines.
+    pub fn end(&self, id: &str) {
+        if let Some(subject) = self.subjects().get(id) {
+            subject.send_if_modified(|subject| std::mem::take(&mut subject.runs));
+        }
+    }
+
+    /// Sends what can be sent in a moment. The rest is left to the next daemon.
+    pub async fn close(&self) {
+        self.closing.cancel();
+        self.tasks.close();
+        let _ = tokio::time::timeout(2 * LAST_CALL, self.tasks.wait()).await;
+    }
+
+    fn subjects(&self) -> MutexGuard<'_, HashMap<String, watch::Sender<Subject>>> {
+        self.subjects.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn spawn(
+        &self,
+        subjects: &mut HashMap<String, watch::Sender<Subject>>,
+        driver: Driver,
+        subject: Subject,
+    ) {
+        let id = subject.origin.id.clone();
+        let (sender, subject) = watch::channel(subject);
+        let (listener, closing) = (Arc::clone(&self.listener), self.closing.clone());
+        let forwarder = Forwarder::new(self.folder.join(&id), driver, subject.clone(), listener, closing);
+        subjects.insert(id.clone(), sender);
+        self.tasks.spawn(self.clone().keep(id, forwarder, subject));
+    }
+
+    /// Runs a forwarder, and removes its queue at the end.
+    async fn keep(self, id: String, mut forwarder: Forwarder, mut subject: watch::Receiver<Subject>) {
+        loop {
+            let end = tokio::select! {
+                end = forwarder.run() => Some(end),
+                () = ended_long_ago(&mut subject, self.patience) => None,
+                () = async { self.closing.cancelled().await; tokio::time::sleep(LAST_CALL).await } => return,
+            };
+            match end {
+                Some(End::Closing) => return,
+                Some(End::Drained) => {}
+                None => forwarder.give_up(),
+            }
+            let mut subjects = self.subjects();
+            // The container may have been started again just now.
+            if !forwarder.has_news() {
+                subjects.remove(&id);
+                return remove(&self.folder.join(&id));
+            }
+        }
+    }
+}
+
+async fn ended_long_ago(subject: &mut watch::Receiver<Subject>, patience: Duration) {
+    loop {
+        let ended = subject.wait_for(|subject| !subject.runs).await.is_ok();
+        if !ended || tokio::time::timeout(patience, subject.changed()).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Makes what a queue needs. The origin comes last and in one step, so a folder with it is whole.
+fn prepare(folder: &Path, origin: &Origin) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    if !folder.join(BELL).exists() {
+        rustix::fs::mkfifoat(CWD, folder.join(BELL), Mode::RUSR | Mode::WUSR)?;
+    }
+    let half = folder.join("origin.half");
+    let mut file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&half)?;
+    file.write_all(&serde_json::to_vec(origin)?)?;
+    fs::rename(half, folder.join(ORIGIN))
+}
+
+/// The origin goes first. Otherwise the next daemon could find segments without their cursor, and send them again.
+fn remove(folder: &Path) {
+    let _none = fs::remove_file(folder.join(ORIGIN));
+    if let Err(error) = fs::remove_dir_all(folder) {
+        tracing::warn!(%error, folder = %folder.display(), "remove a log queue");
+    }
+}
+
+#[cfg(test)]
+mod tests;

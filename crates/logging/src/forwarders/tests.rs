@@ -1,0 +1,85 @@
+//! The life of a queue, with sockets of the test as receivers.
+
+use super::*;
+use crate::driver::tests::origin;
+use gantry_runtime::monitor::queue::{Kind, Queue};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::UnixListener;
+use tokio::sync::mpsc;
+
+struct Node {
+    folder: tempfile::TempDir,
+    forwarders: Forwarders,
+    reports: mpsc::UnboundedReceiver<Report>,
+}
+
+impl Node {
+    fn new(patience: Duration) -> Node {
+        let (folder, (sender, reports)) = (tempfile::tempdir().unwrap(), mpsc::unbounded_channel());
+        let listener: Listener = Arc::new(move |_, report| drop(sender.send(report)));
+        let forwarders = Forwarders { patience, ..Forwarders::new(folder.path().join("queues"), listener) };
+        Node { folder, forwarders, reports }
+    }
+
+    fn listen(&self) -> UnixListener {
+        UnixListener::bind(self.folder.path().join("socket")).unwrap()
+    }
+
+    /// Runs a container that writes these lines.
+    async fn run(&self, driver: &str, options: &str, lines: &[&str]) {
+        let options = format!("{driver}-address=unix://{}/socket {options}", self.folder.path().display());
+        let origin = origin(driver, &options);
+        let mut queue = Queue::open(self.forwarders.begin(origin.clone()).await.unwrap());
+        lines.iter().for_each(|line| queue.push(Kind::Stdout, jiff::Timestamp::now(), line.as_bytes()));
+        queue.finish();
+        self.forwarders.end(&origin.id);
+    }
+
+    async fn report(&mut self) -> Report {
+        tokio::time::timeout(Duration::from_secs(20), self.reports.recv()).await.unwrap().unwrap()
+    }
+
+    async fn await_no_queue(&self) {
+        self.forwarders.tasks.close();
+        tokio::time::timeout(Duration::from_secs(20), self.forwarders.tasks.wait()).await.unwrap();
+        assert_eq!(fs::read_dir(&self.forwarders.folder).unwrap().count(), 0);
+    }
+}
+
+#[tokio::test]
+async fn lines_that_a_receiver_has_not_read_at_its_end_are_sent_again_before_those_of_the_next_run() {
+    let mut node = Node::new(PATIENCE);
+    let listener = node.listen();
+    node.run("syslog", "", &["one\n"]).await;
+    let (deaf, _) = listener.accept().await.unwrap();
+    deaf.readable().await.unwrap();
+    node.run("syslog", "", &["two\n"]).await;
+    drop(deaf);
+    assert!(matches!(node.report().await, Report::Failed(why) if why.starts_with("send to log receiver /")));
+    let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+    for wanted in [": one", ": two"] {
+        assert!(lines.next_line().await.unwrap().unwrap().ends_with(wanted));
+    }
+    assert_eq!(node.report().await, Report::Resumed);
+    node.await_no_queue().await;
+}
+
+#[tokio::test]
+async fn a_receiver_that_confirms_something_else_has_failed() {
+    let mut node = Node::new(PATIENCE);
+    let listener = node.listen();
+    node.run("fluentd", "fluentd-request-ack=true", &["one\n"]).await;
+    let (mut liar, _) = listener.accept().await.unwrap();
+    liar.read_u8().await.unwrap();
+    liar.write_all(&[b'x'; 1000]).await.unwrap();
+    assert!(matches!(node.report().await, Report::Failed(why) if why.contains("confirmed something else")));
+}
+
+#[tokio::test]
+async fn the_lines_of_an_ended_container_are_given_up_at_last_and_counted() {
+    let mut node = Node::new(Duration::from_millis(300));
+    node.run("syslog", "", &["one\n", "two\n", "three\n"]).await;
+    assert!(matches!(node.report().await, Report::Failed(why) if why.contains("No such file")));
+    assert_eq!(node.report().await, Report::Dropped(3));
+    node.await_no_queue().await;
+}

@@ -1,0 +1,41 @@
+//! Log drivers that send the output of containers to receivers: journald, syslog, fluentd, gelf and splunk.
+//!
+//! ```text
+//! container ─► monitor ─► queue on the disk ─► forwarder in the daemon ─► receiver
+//!                └─► the file that `docker logs` reads
+//! ```
+//!
+//! The queue (`gantry_runtime::monitor::queue`) is the only buffer. Its folder says where its lines go, so it needs neither
+//! the container nor the daemon that began it.
+//!
+//! | module | what it holds |
+//! |---|---|
+//! | `forwarders` | all queues of a node, each with one task |
+//! | `forwarder` | that task: woken by the queue's bell or by the end of a run; reads, sends, moves the cursor |
+//! | `queue` | the reading end of a queue, and its cursor |
+//! | `driver` | the drivers by name, and the options that all of them have |
+//! | `syslog`, `journald`, `fluentd`, `gelf`, `splunk` | the options and the format of each |
+//! | `route`, `link` | how a batch gets to a receiver, and when it counts as delivered |
+//! | `line`, `origin`, `options`, `error` | the nouns |
+
+mod driver;
+mod error;
+mod fluentd;
+mod forwarder;
+mod forwarders;
+mod gelf;
+mod journald;
+mod line;
+mod link;
+mod options;
+mod origin;
+mod queue;
+mod route;
+mod splunk;
+mod syslog;
+
+pub use driver::{NAMES, check};
+pub use error::Error;
+pub use forwarder::Report;
+pub use forwarders::{Forwarders, Listener};
+pub use origin::Origin;

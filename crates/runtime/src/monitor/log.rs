@@ -1,0 +1,104 @@
+//! The log of a process: its output is cut into lines, which go to a file, to the queue for a receiver, or to both.
+
+use std::{os::fd::OwnedFd, time::Duration};
+
+use super::{
+    MonitorConfig,
+    frame::FrameKind,
+    json_file::JsonFile,
+    queue::{Kind, Queue},
+};
+
+/// Docker cuts longer lines into pieces of this size. Only the last piece ends with the newline.
+pub const LONGEST_LINE: usize = 16 * 1024;
+
+/// The places of the lines, and the unfinished lines of both streams.
+#[derive(Debug)]
+pub struct Log {
+    file: Option<JsonFile>,
+    queue: Option<Queue>,
+    unfinished: [Vec<u8>; 2],
+}
+
+impl Log {
+    /// Opens the log of a monitor; `None` if its output is not kept.
+    pub fn open(config: &MonitorConfig) -> Option<Log> {
+        let (file, queue) = (config.log.as_ref().map(JsonFile::open), config.queue.clone().map(Queue::open));
+        (file.is_some() || queue.is_some()).then(|| Log::new(file, queue))
+    }
+
+    pub(super) fn new(file: Option<JsonFile>, queue: Option<Queue>) -> Log {
+        Log { file, queue, unfinished: [Vec::new(), Vec::new()] }
+    }
+
+    /// Takes in somebody who follows the file. Without a file, the connection ends.
+    pub fn follow(&mut self, socket: OwnedFd) {
+        if let Some(file) = &mut self.file {
+            file.follow(socket);
+        }
+    }
+
+    /// Takes output. Its whole lines are written at once, and together.
+    pub fn write(&mut self, kind: FrameKind, mut bytes: &[u8]) {
+        let stream = usize::from(kind == FrameKind::Stderr);
+        while !bytes.is_empty() {
+            let held = self.unfinished[stream].len();
+            let room = LONGEST_LINE - held;
+            let window = &bytes[..bytes.len().min(room)];
+            let (take, whole) = match window.iter().position(|byte| *byte == b'\n') {
+                Some(at) => (at + 1, true),
+                None => (window.len(), window.len() == room),
+            };
+            let (piece, rest) = bytes.split_at(take);
+            bytes = rest;
+            if held == 0 && whole {
+                self.line(stream, piece);
+            } else {
+                self.unfinished[stream].extend_from_slice(piece);
+                if whole {
+                    let line = std::mem::take(&mut self.unfinished[stream]);
+                    self.line(stream, &line);
+                }
+            }
+        }
+        self.file.iter_mut().for_each(JsonFile::flush);
+        self.queue.iter_mut().for_each(Queue::flush);
+    }
+
+    /// Writes unfinished lines. Call this at the end of the streams.
+    pub fn finish(&mut self) {
+        for stream in 0..2 {
+            let line = std::mem::take(&mut self.unfinished[stream]);
+            if !line.is_empty() {
+                self.line(stream, &line);
+            }
+        }
+        self.file.iter_mut().for_each(JsonFile::finish);
+        self.queue.iter_mut().for_each(Queue::finish);
+    }
+
+    /// Lines that could not be written to the file.
+    pub fn dropped(&self) -> u64 {
+        self.file.as_ref().map_or(0, JsonFile::dropped)
+    }
+
+    /// Whether the program has to wait for its receiver.
+    pub fn holds_output(&self) -> bool {
+        self.queue.as_ref().is_some_and(Queue::holds_output)
+    }
+
+    /// Looks after a full queue. Returns when to do that again.
+    pub fn watch(&mut self) -> Option<Duration> {
+        self.queue.as_mut()?.watch()
+    }
+
+    fn line(&mut self, stream: usize, text: &[u8]) {
+        let time = jiff::Timestamp::now();
+        if let Some(file) = &mut self.file {
+            file.push(["stdout", "stderr"][stream], time, text);
+        }
+        if let Some(queue) = &mut self.queue {
+            queue.push([Kind::Stdout, Kind::Stderr][stream], time, text);
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! The queue: lines that wait in a folder until the daemon has sent them to a receiver.
+//!
+//! The monitor appends records to segments, and rings a bell. A segment's name is a number that grows by the length of the
+//! segment before it, so the names tell how much is waiting. The daemon removes a segment when it has sent all of it and there
+//! is a later one. Nothing is renamed or changed, so the two need no lock, and each may die at any moment.
+//!
+//! A record is a [`Header`] and a text. A record that is cut off is the last one of its segment.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use super::config::{QueueConfig, WhenFull};
+
+/// Name of the FIFO that gets a byte when there are new records.
+pub const BELL: &str = "bell";
+/// Bytes of a header.
+pub const HEADER_LEN: usize = 11;
+
+/// What a record is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Kind {
+    /// A line of standard output with its newline, or a piece of a line without one.
+    Stdout = 1,
+    /// The same for standard error.
+    Stderr = 2,
+    /// Lines are missing here. The text is their number in decimal digits.
+    Dropped = 3,
+}
+
+/// The head of a record: its kind, its time (i64 LE) and the length of its text (u16 LE).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Header {
+    /// Which.
+    pub kind: Kind,
+    /// Nanoseconds since 1970.
+    pub time: i64,
+    /// Bytes of the text.
+    pub length: u16,
+}
+
+impl Header {
+    /// Reads a header; `None` for damaged bytes, such as the zeros that a power failure leaves.
+    pub fn decode(bytes: &[u8; HEADER_LEN]) -> Option<Header> {
+        let [kind, time @ .., low, high] = *bytes;
+        let kind = [Kind::Stdout, Kind::Stderr, Kind::Dropped].into_iter().find(|one| *one as u8 == kind)?;
+        Some(Header { kind, time: i64::from_le_bytes(time), length: u16::from_le_bytes([low, high]) })
+    }
+}
+
+/// The numbers of a queue's segments, the oldest first.
+pub fn segments(folder: &Path) -> io::Result<Vec<u64>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        found.extend(entry?.file_name().to_str().and_then(|name| name.parse::<u64>().ok()));
+    }
+    found.sort_unstable();
+    Ok(found)
+}
+
+/// The file of a segment.
+pub fn segment(folder: &Path, number: u64) -> PathBuf {
+    folder.join(number.to_string())
+}
+
+/// The writing end of a queue.
+#[derive(Debug)]
+pub struct Queue {
+    config: QueueConfig,
+    /// It is open for reading too, so that it keeps its bytes while no daemon listens.
+    bell: Option<File>,
+    /// The present segment, and its length.
+    present: Option<(File, u64)>,
+    pending: Vec<u8>,
+    lines: u64,
+    /// Dropped lines of which no record tells yet.
+    untold: u64,
+    is_full: bool,
+}
+
+impl Queue {
+    /// Opens a queue whose folder exists. Its first lines begin a new segment.
+    pub fn open(config: QueueConfig) -> Queue {
+        let mut options = File::options();
+        let bell =
+            options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(config.folder.join(BELL));
+        Queue {
+            config,
+            bell: bell.ok(),
+            present: None,
+            pending: Vec::new(),
+            lines: 0,
+            untold: 0,
+            is_full: false,
+        }
+    }
+
+    /// Takes a line of 64 KiB at most. [`Queue::flush`] writes it.
+    pub fn push(&mut self, kind: Kind, time: jiff::Timestamp, text: &[u8]) {
+        encode(kind, time, text, &mut self.pending);
+        self.lines += 1;
+    }
+
+    /// Writes the pending lines, or drops them if there is no room and the program must not wait.
+    pub fn flush(&mut self) {
+        self.write_out(self.config.when_full == WhenFull::Wait);
+    }
+
+    /// The output has ended. Dropped lines are told now, even if there is no room.
+    pub fn finish(&mut self) {
+        self.flush();
+        self.write_out(true);
+    }
+
+    /// Whether the program has to wait.
+    pub fn holds_output(&self) -> bool {
+        self.is_full && self.config.when_full == WhenFull::Wait
+    }
+
+    /// Looks whether a full queue has room again. Returns when to look next.
+    pub fn watch(&mut self) -> Option<Duration> {
+        if self.holds_output() {
+            self.is_full = self.waiting().is_ok_and(|waiting| waiting >= self.config.limit);
+        } else if self.untold > 0 {
+            self.flush();
+        }
+        let pause = if self.holds_output() { 50 } else { 500 };
+        (self.holds_output() || self.untold > 0).then_some(Duration::from_millis(pause))
+    }
+
+    fn write_out(&mut self, beyond_limit: bool) {
+        if self.lines == 0 && self.untold == 0 {
+            return;
+        }
+        let written = self.make_room(beyond_limit).and_then(|()| self.append());
+        if written.is_err() {
+            self.present = None;
+            self.untold += self.lines;
+        }
+        self.lines = 0;
+        self.pending.clear();
+    }
+
+    /// Begins a segment if the present one is long enough.
+    fn make_room(&mut self, beyond_limit: bool) -> io::Result<()> {
+        // The limit is exceeded by two segments at most.
+        let longest = (self.config.limit / 8).clamp(16 << 10, 1 << 20);
+        if self.present.as_ref().is_some_and(|(_, length)| *length < longest) {
+            return Ok(());
+        }
+        self.is_full = self.waiting()? >= self.config.limit;
+        if self.is_full && !beyond_limit {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        let path = segment(&self.config.folder, self.end(&segments(&self.config.folder)?)?);
+        self.present = Some((File::options().append(true).create_new(true).mode(0o600).open(path)?, 0));
+        Ok(())
+    }
+
+    /// Bytes that are not sent yet. The oldest segment does not count, because most of it may be.
+    fn waiting(&self) -> io::Result<u64> {
+        let all = segments(&self.config.folder)?;
+        all.get(1).map_or(Ok(0), |second| Ok(self.end(&all)? - second))
+    }
+
+    /// The number of the next segment. It is a new one even if the newest segment is empty.
+    fn end(&self, all: &[u64]) -> io::Result<u64> {
+        let Some(newest) = all.last() else { return Ok(0) };
+        Ok(newest + segment(&self.config.folder, *newest).metadata()?.len() + 1)
+    }
+
+    fn append(&mut self) -> io::Result<()> {
+        let Some((file, length)) = &mut self.present else { return Err(io::ErrorKind::NotFound.into()) };
+        let mut note = Vec::new();
+        if self.untold > 0 {
+            encode(Kind::Dropped, jiff::Timestamp::now(), self.untold.to_string().as_bytes(), &mut note);
+        }
+        let written = file.write_all(&note).and_then(|()| {
+            self.untold = 0;
+            file.write_all(&self.pending)
+        });
+        *length += (note.len() + self.pending.len()) as u64;
+        // A full FIFO has been rung already. After a failure the daemon removes what is left of the segment.
+        let _ = self.bell.as_ref().map(|mut bell| bell.write(&[0]));
+        written
+    }
+}
+
+fn encode(kind: Kind, time: jiff::Timestamp, text: &[u8], out: &mut Vec<u8>) {
+    let length = u16::try_from(text.len()).unwrap_or(u16::MAX);
+    out.push(kind as u8);
+    out.extend_from_slice(&i64::try_from(time.as_nanosecond()).unwrap_or(i64::MAX).to_le_bytes());
+    out.extend_from_slice(&length.to_le_bytes());
+    out.extend_from_slice(&text[..usize::from(length)]);
+}
