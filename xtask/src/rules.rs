@@ -24,7 +24,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-compose", &["model"]),
     ("gantry-buildkit", &["model"]),
     ("gantry-logging", &["model", "linux", "runtime", "images"]),
-    ("gantry-engine", &["model", "api", "linux", "database", "runtime", "network", "images", "plugin", "logging"]),
+    (
+        "gantry-engine",
+        &["model", "api", "linux", "database", "runtime", "network", "images", "plugin", "logging"],
+    ),
     ("gantry-builder", &["model", "dockerfile", "linux", "images", "engine"]),
     ("gantry-registry", &["model", "images"]),
     ("gantry-cluster", &["model", "planner"]),

@@ -13,6 +13,7 @@ mod networks;
 mod options;
 mod refusals;
 mod registries;
+mod signatures;
 mod streams;
 mod surroundings;
 mod terminal;
@@ -34,6 +35,7 @@ fn main() -> ExitCode {
         surroundings::CASES,
         logs::CASES,
         streams::CASES,
+        signatures::CASES,
         execs::CASES,
         terminal::CASES,
         networks::CASES,

@@ -31,6 +31,7 @@ pub mod migration;
 pub mod network;
 pub mod progress;
 pub mod query;
+pub mod signature;
 pub mod stats;
 pub mod stdcopy;
 pub mod system;

@@ -94,6 +94,9 @@ pub enum SettingsError {
     /// Rules of alerts that can't be used.
     #[error(transparent)]
     AlertRules(#[from] RulesError),
+    /// The rules for signed images can't be used.
+    #[error(transparent)]
+    Signatures(gantry_images::signature::PolicyError),
     /// A proxy that can't be used.
     #[error("use the proxy that flags or environment name")]
     Proxy(#[source] gantry_images::client::ProxyError),

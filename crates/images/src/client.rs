@@ -292,6 +292,22 @@ impl Client {
         }
     }
 
+    /// The pages of the list of what refers to a manifest, as they are; `None` if the registry keeps no such lists.
+    pub async fn referrers(&self, subject: &Digest) -> Result<Option<Vec<Vec<u8>>>> {
+        const MAX_PAGES: usize = 10;
+        let (mut pages, mut next) = (Vec::new(), Some(self.url(&format!("referrers/{subject}"))));
+        while let Some(url) = next.filter(|_| pages.len() < MAX_PAGES) {
+            let answer = match self.follow(&url, HeaderMap::new()).await {
+                // The specification wants 404, and older registries say all sorts of things.
+                Err(error) if pages.is_empty() && !error.is_transient() => return Ok(None),
+                answer => answer?,
+            };
+            next = next_page(answer.headers()).map(|next| self.page(&next, &url)).transpose()?;
+            pages.push(read_limited(answer, MAX_MANIFEST, &url, &self.transport).await?);
+        }
+        Ok(Some(pages))
+    }
+
     /// The address of the next page, which must be at the registry itself.
     fn page(&self, next: &str, base: &str) -> Result<String> {
         let url = self.absolute(next, base)?;

@@ -26,6 +26,9 @@ pub enum Error {
     /// Not an image reference.
     #[error(transparent)]
     Reference(#[from] InvalidReference),
+    /// The image lacks a signature, or the rules for that can't be read.
+    #[error(transparent)]
+    Signature(#[from] crate::signature::SignatureError),
     /// A digest where a name is needed.
     #[error("refusing to create a tag with a digest reference: {0}")]
     TagWithDigest(String),

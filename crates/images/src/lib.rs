@@ -4,7 +4,8 @@
 //! them into trees, and [`pack`] does the reverse. [`layer`] joins download, hashes and unpacking in one
 //! pass. [`catalog`] records what exists. [`store`] ties them together and collects garbage. [`rootfs`] and
 //! [`changes`] serve containers, and [`steps`] serves builds. [`images`] finds, tags and removes images, and [`client`] speaks to
-//! registries. [`statement`] keeps what is stated about images, and sends it along. [`eviction`] makes room on the disk.
+//! registries. [`statement`] keeps what is stated about images, and sends it along. [`signature`] says whether an image
+//! may be pulled. [`eviction`] makes room on the disk.
 
 pub mod artifact;
 pub mod cache;
@@ -30,6 +31,7 @@ pub mod push;
 mod referrer;
 pub mod rootfs;
 pub mod save;
+pub mod signature;
 mod skeleton;
 pub mod statement;
 pub mod steps;

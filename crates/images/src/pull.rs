@@ -27,10 +27,12 @@ use crate::store::Store;
 mod cache;
 mod download;
 mod plugin;
+mod verify;
 
 pub use cache::ForeignCache;
 use download::LayerTask;
 pub use plugin::{PluginOffer, PluginPackage};
+pub use verify::Verified;
 
 /// Layers in flight. The second one keeps the other core busy; a third one only slows both down.
 const IN_FLIGHT: usize = 2;
@@ -158,6 +160,7 @@ impl Store {
         let top = client.manifest(&selector).await?;
         let platform = options.platform.clone().unwrap_or_else(Platform::host);
         let (fetched, manifest) = self.choose(&client, reference, &top, &platform).await?;
+        verify::admit(&client, reference, (&top, &fetched), &options.registries).await?;
         check_is_image(reference, &manifest)?;
         lease.claim([top.digest, fetched.digest, manifest.config.digest]);
         let (config, raw) = self.fetch_config(&client, reference, &manifest).await?;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use gantry_model::digest::Digest;
-use http::StatusCode;
 
 use crate::artifact::{put_blob, put_empty, written};
 use crate::client::{Client, ClientError};
@@ -48,21 +47,36 @@ pub(crate) async fn attach(client: &Client, subject: &Descriptor, attachment: &A
     Ok(())
 }
 
+/// What refers to a manifest: the registry's own list, or the one that clients keep under a tag.
+pub(crate) async fn of(client: &Client, subject: &Digest) -> Result<Vec<Descriptor>> {
+    let Some(pages) = client.referrers(subject).await? else { return tagged(client, subject).await };
+    Ok(pages.iter().map(|page| entries(page, subject)).collect::<Result<Vec<_>>>()?.concat())
+}
+
+fn tag(subject: &Digest) -> String {
+    format!("sha256-{}", subject.hex())
+}
+
+async fn tagged(client: &Client, subject: &Digest) -> Result<Vec<Descriptor>> {
+    match client.manifest(&tag(subject)).await {
+        Ok(known) => entries(&known.content, subject),
+        Err(ClientError::NotFound { .. }) => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn entries(list: &[u8], subject: &Digest) -> Result<Vec<Descriptor>> {
+    let index: Index = crate::oci::read(list).map_err(|error| Error::Document {
+        document: "list of referrers",
+        image: tag(subject),
+        what: error.to_string(),
+    })?;
+    Ok(index.manifests)
+}
+
 /// Lists a referrer under the tag where clients look if the registry itself does not keep lists.
 async fn list(client: &Client, subject: &Digest, entry: Descriptor) -> Result<()> {
-    let tag = format!("sha256-{}", subject.hex());
-    let mut manifests = match client.manifest(&tag).await {
-        Ok(known) => {
-            let index: Index = crate::oci::read(&known.content).map_err(|error| Error::Document {
-                document: "list of referrers",
-                image: tag.clone(),
-                what: error.to_string(),
-            })?;
-            index.manifests
-        }
-        Err(ClientError::Status { status: StatusCode::NOT_FOUND, .. }) => Vec::new(),
-        Err(error) => return Err(error.into()),
-    };
+    let mut manifests = tagged(client, subject).await?;
     manifests.retain(|known| known.digest != entry.digest);
     manifests.push(entry);
     let index = Index {
@@ -73,5 +87,5 @@ async fn list(client: &Client, subject: &Digest, entry: Descriptor) -> Result<()
         subject: None,
         annotations: None,
     };
-    Ok(client.put_manifest(&tag, OCI_INDEX, &written(&index)?).await?)
+    Ok(client.put_manifest(&tag(subject), OCI_INDEX, &written(&index)?).await?)
 }

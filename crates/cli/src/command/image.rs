@@ -9,6 +9,7 @@ pub mod push;
 pub mod rm;
 pub mod save;
 pub mod tag;
+pub mod verify;
 
 use crate::command::{build, inspect, prune};
 use crate::context::Context;
@@ -45,6 +46,8 @@ pub enum Image {
     Save(save::Arguments),
     /// Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE
     Tag(tag::Arguments),
+    /// Check the signatures of an image in its registry by the daemon's rules
+    Verify(verify::Arguments),
 }
 
 impl Image {
@@ -63,6 +66,7 @@ impl Image {
             Image::Rm(arguments) => rm::run(arguments, context).await,
             Image::Save(arguments) => save::run(arguments, context).await,
             Image::Tag(arguments) => tag::run(arguments, context).await,
+            Image::Verify(arguments) => verify::run(arguments, context).await,
         }
     }
 }

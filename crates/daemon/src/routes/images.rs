@@ -9,6 +9,7 @@ mod filter;
 mod manifests;
 mod search;
 pub(super) mod transfer;
+mod verify;
 
 use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Reply, stream};
@@ -41,6 +42,7 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/images/prune", post(prune))
         .route("/images/{*rest}", axum::routing::any(by_name))
         .route("/distribution/{*rest}", get(transfer::distribution))
+        .route("/gantry/signatures", get(verify::verify))
         .route("/gantry/artifacts", get(artifact::pull).post(artifact::push))
         .route("/commit", post(transfer::commit))
 }

@@ -68,6 +68,7 @@ Networks
 Registries
       --insecure-registry HOST     May have an invalid certificate or speak http, repeatable; also CIDRs
       --registry-mirror URL        Asked before Docker Hub, repeatable
+      --signature-policy FILE      Whose signatures images need, read anew for each pull (docs/signatures.md)
       --certs-dir DIR              Has for each registry a folder HOST[:PORT] with its CA (*.crt) and this node's certificate
                                    (NAME.cert, NAME.key); repeatable (default /etc/gantry/certs.d, /etc/docker/certs.d)
       --http-proxy, --https-proxy URL, --no-proxy LIST  In place of the variables HTTP_PROXY, HTTPS_PROXY, NO_PROXY

@@ -1,6 +1,7 @@
-//! The settings for access to registries: insecure registries, private certificates, mirrors, proxies.
+//! The settings for access to registries: insecure registries, private certificates, mirrors, proxies, signatures.
 
 use super::{SettingsError, bad};
+use gantry_images::signature::Policy;
 use gantry_images::{InsecureRegistries, Mirror, Proxies, Registries};
 use std::path::PathBuf;
 
@@ -13,6 +14,8 @@ pub struct Reach {
     pub certificates: Vec<PathBuf>,
     /// Mirrors of Docker Hub.
     pub mirrors: Vec<Mirror>,
+    /// The file that says whose signatures images need.
+    pub signature_policy: Option<PathBuf>,
     /// Proxies from flags or daemon.json.
     proxies: [Option<Secret>; 3],
 }
@@ -37,6 +40,7 @@ impl Reach {
         match name {
             "insecure-registries" => self.insecure.push(value.to_owned()),
             "certs-dir" => self.certificates.push(value.into()),
+            "signature-policy" => self.signature_policy = Some(value.into()),
             "registry-mirrors" => {
                 let mirror = Mirror::parse(value);
                 self.mirrors
@@ -86,8 +90,10 @@ impl Reach {
             insecure: InsecureRegistries::new(&self.insecure),
             mirrors: self.mirrors.clone(),
             proxies: proxies.map_err(SettingsError::Proxy)?,
+            signature_policy: self.signature_policy.clone(),
             ..Registries::default()
         };
+        self.signature_policy.as_deref().map(Policy::read).transpose().map_err(SettingsError::Signatures)?;
         if !self.certificates.is_empty() {
             registries.certificates.clone_from(&self.certificates);
         }

@@ -26,6 +26,8 @@ pub struct Registries {
     pub mirrors: Vec<Mirror>,
     /// Between this node and registries.
     pub proxies: Proxies,
+    /// The file that says whose signatures images need.
+    pub signature_policy: Option<PathBuf>,
     /// How long an answer may take.
     pub patience: Patience,
 }
@@ -37,6 +39,7 @@ impl Default for Registries {
             certificates: CERTIFICATES.map(PathBuf::from).to_vec(),
             mirrors: Vec::new(),
             proxies: Proxies::default(),
+            signature_policy: None,
             patience: Patience::default(),
         }
     }

@@ -69,7 +69,8 @@ impl Store {
         let reference = reference.clone().with_default_tag();
         let client = Client::open(&reference, Access::Pull, auth, registries).await?;
         let top = client.manifest(&reference.selector()).await?;
-        let (_, manifest) = self.choose(&client, &reference, &top, platform).await?;
+        let (chosen, manifest) = self.choose(&client, &reference, &top, platform).await?;
+        super::verify::admit(&client, &reference, (&top, &chosen), registries).await?;
         let (config, _) = self.fetch_config(&client, &reference, &manifest).await?;
         let manifest = with_sizes(&client, manifest).await?;
         Ok(ForeignCache::new(&manifest, &config, Place::Registry(Arc::new(client))))

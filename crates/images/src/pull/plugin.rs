@@ -62,19 +62,27 @@ impl Store {
         for mirror in registries.before(reference.domain()) {
             let host = mirror.host.clone();
             let offer = async {
-                self.offer_of(Client::at_mirror(mirror, reference, registries).await?, reference).await
+                self.offer_of(Client::at_mirror(mirror, reference, registries).await?, reference, registries)
+                    .await
             };
             match offer.await {
                 Err(error) if next_may_do_better(&error) => told(&host, reference, &error),
                 other => return other,
             }
         }
-        self.offer_of(Client::open(reference, Access::Pull, auth, registries).await?, reference).await
+        self.offer_of(Client::open(reference, Access::Pull, auth, registries).await?, reference, registries)
+            .await
     }
 
-    async fn offer_of(&self, client: Client, reference: &Reference) -> Result<PluginOffer> {
+    async fn offer_of(
+        &self,
+        client: Client,
+        reference: &Reference,
+        registries: &Registries,
+    ) -> Result<PluginOffer> {
         let top = client.manifest(&reference.selector()).await?;
         let (fetched, manifest) = self.choose(&client, reference, &top, &Platform::host()).await?;
+        super::verify::admit(&client, reference, (&top, &fetched), registries).await?;
         let wrong = |what| Error::Document { document: "manifest", image: reference.familiar(), what };
         if manifest.config.media_type != CONFIG_TYPE {
             return Err(wrong(format!(

@@ -10,7 +10,7 @@ use gantry_api::artifact;
 use gantry_images::artifact::{Artifact, Document};
 use gantry_model::reference::Reference;
 
-fn name(call: &Call) -> Result<Reference, ApiError> {
+pub(super) fn name(call: &Call) -> Result<Reference, ApiError> {
     parse(call.query.text("name").ok_or_else(|| ApiError::bad_request("the parameter name is missing"))?)
 }
 

@@ -84,7 +84,7 @@ fn line(progress: Progress) -> JsonMessage {
     }
 }
 
-fn platform(call: &Call) -> Result<Option<Platform>, ApiError> {
+pub(super) fn platform(call: &Call) -> Result<Option<Platform>, ApiError> {
     let text = call.query.text("platform");
     text.map(|text| Platform::parse(text).map_err(|error| ApiError::bad_request(error.to_string())))
         .transpose()

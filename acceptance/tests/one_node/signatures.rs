@@ -1,0 +1,151 @@
+//! Signed images, with signatures that the real cosign and notation have made. Each case has a node with a policy of its own.
+
+mod desk;
+
+use acceptance::nodes::Nodes;
+use acceptance::suite::Case;
+use acceptance::wait;
+use desk::Desk;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+pub const CASES: &[Case<Nodes>] = &[
+    ("signatures_of_cosign_count_for_their_own_image_and_signer", signatures_of_cosign),
+    ("signatures_of_notation_count_until_they_expire", signatures_of_notation),
+    ("no_way_to_pull_fetches_a_layer_without_signatures", no_way_to_pull_without_signatures),
+];
+
+const OLD: &str = "--new-bundle-format=false";
+
+fn signatures_of_cosign(_: &Nodes) {
+    let desk = Desk::new();
+    desk.cosign("import-key-pair --key anna.key --output-key-prefix sealed");
+    let sign = |repository: &str, flags: &str| {
+        let image = desk.push(repository);
+        desk.cosign(&format!("sign {} --key sealed.key {flags} {image}", desk::OFFLINE));
+        image
+    };
+    let tagged = sign("tagged", &format!("{OLD} --certificate anna.crt --certificate-chain chain.crt"));
+    let bundled = sign("bundled", "--certificate anna.crt");
+    let referring = sign("referring", &format!("{OLD} --registry-referrers-mode oci-1-1"));
+    desk.needs(json!([{"key": "bert.pub"}, {"key": "anna.pub"}]));
+    for (image, format) in [(&tagged, "cosign"), (&bundled, "cosign bundle"), (&referring, "cosign")] {
+        assert!(desk.verify(image).ends_with(&format!("Signed by anna.pub ({format})")));
+    }
+    desk.needs(json!([{"key": "bert.pub"}]));
+    desk.is_refused(&bundled, "is not by bert.pub: the key does not fit");
+
+    // A bundle has no room for the certificates between.
+    desk.needs(json!([{"authority": "root.crt", "identity": "anna@example.test"}]));
+    assert!(desk.verify(&tagged).ends_with("Signed by anna@example.test (cosign)"));
+    desk.is_refused(&referring, "it has no certificate");
+    desk.needs(json!([{"authority": "chain.crt", "identity": "anna@example.test"}]));
+    desk.verify(&bundled);
+    desk.needs(json!([{"authority": "root.crt", "identity": "bert@example.test"}]));
+    desk.is_refused(&tagged, "its certificate is that of");
+    desk.needs(json!([{"authority": "bert.crt"}]));
+    desk.is_refused(&tagged, "its certificate is not trusted");
+
+    desk.needs(json!([{"key": "anna.pub"}]));
+    let other = desk.push_other("tagged");
+    let place = |tag: &str| format!("tagged/manifests/{}.sig", desk.digest("tagged", tag).replace(':', "-"));
+    desk.put(&place("other"), &desk.get(&place("1")));
+    desk.is_refused(&other, "a signature is for another image");
+
+    // The signature of a platform's manifest counts in any index, for that platform alone.
+    let entry = |tag: &str, architecture: &str| {
+        let text = desk.get(&format!("tagged/manifests/{tag}"));
+        let kind = &serde_json::from_str::<Value>(&text).expect("a manifest")["mediaType"];
+        let platform = json!({"os": "linux", "architecture": architecture});
+        json!({"mediaType": kind, "digest": desk.digest("tagged", tag), "size": text.len(), "platform": platform})
+    };
+    let manifests = [entry("1", "riscv64"), entry("other", "s390x")];
+    let index = json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests});
+    desk.put("tagged/manifests/both", &index.to_string());
+    let both = desk.name("tagged:both");
+    assert!(desk.verify(&format!("--platform linux/riscv64 {both}")).ends_with(&desk.digest("tagged", "1")));
+    desk.is_refused(&format!("--platform linux/s390x {both}"), "needs a signature by anna.pub");
+    desk.cosign(&format!("sign {} --key sealed.key {both}", desk::OFFLINE));
+    desk.verify(&format!("--platform linux/s390x {both}"));
+
+    let attested = desk.push("attested");
+    desk.write("predicate.json", "{}");
+    let flags = "--key sealed.key --predicate predicate.json --type https://example.test/is-bad";
+    desk.cosign(&format!("attest {} {flags} {attested}", desk::OFFLINE));
+    desk.is_refused(&attested, "needs a signature by anna.pub");
+}
+
+fn signatures_of_notation(_: &Nodes) {
+    let desk = Desk::new();
+    desk.notation("cert generate-test rsa");
+    let sign = |repository: &str, flags: &str| {
+        let image = desk.push(repository);
+        desk.notation(&format!("sign --insecure-registry {flags} {image}"));
+        image
+    };
+    let (anna, rsa) = (
+        json!({"authority": "root.crt", "subject": {"CN": "anna"}}),
+        json!({"authority": "notation/localkeys/rsa.crt"}),
+    );
+    for (format, shown) in [("jws", "JWS"), ("cose", "COSE")] {
+        let image = sign(format, &format!("--key anna --signature-format {format} --expiry 1h"));
+        desk.needs(json!([anna]));
+        assert!(desk.verify(&image).ends_with(&format!("Signed by root.crt (notation {shown})")));
+        desk.needs(json!([{"authority": "root.crt", "subject": {"CN": "anna", "O": "others"}}]));
+        desk.is_refused(&image, "its certificate is that of");
+
+        desk.policy(json!([{"images": "*", "needs": "all", "signers": [anna, rsa]}]));
+        desk.is_refused(&image, "needs a signature by notation/localkeys/rsa.crt;");
+        sign(format, &format!("--key rsa --signature-format {format}"));
+        assert_eq!(desk.verify(&image).matches("Signed by").count(), 2);
+
+        let brief =
+            sign(&format!("brief-{format}"), &format!("--key anna --signature-format {format} --expiry 1s"));
+        desk.needs(json!([anna]));
+        wait::until("the signature expires", Duration::from_secs(10), || {
+            let answer = desk.nodes.cli(1).try_run(["image", "verify", &brief]);
+            wait::that(answer.err.contains("a signature has expired"), answer.err)
+        });
+    }
+}
+
+fn no_way_to_pull_without_signatures(_: &Nodes) {
+    let desk = Desk::new();
+    let (docker, pushed, (old, asked)) = (desk.nodes.docker(1), desk.push("team/app"), desk.old_registry());
+    let image = format!("{old}/team/app:1");
+    docker.ok("image prune --all --force");
+    let free = json!({"images": format!("{old}/free"), "needs": "nothing"});
+    let team = json!({"images": format!("{old}/team/*"), "signers": [{"name": "Anna", "key": "anna.pub"}]});
+    desk.policy(json!([free, team, {"images": "*"}]));
+    desk.write("Dockerfile", &format!("FROM {image}\n"));
+    let told = format!(
+        "image {image} is refused: the rule for {old}/team/* needs a signature by Anna; there is none"
+    );
+    for line in
+        [format!("pull {image}"), format!("run {image}"), format!("build {}", desk.path("").display())]
+    {
+        let refused = docker.fails(&line);
+        assert!(refused.err.contains(&told), "{line}: {}", refused.err);
+    }
+    docker.ok(&format!("swarm init --advertise-addr {}", desk.nodes.address(1)));
+    docker.ok(&format!("service create -d --name app --no-resolve-image {image}"));
+    wait::until("the task says why", Duration::from_secs(30), || {
+        let errors = docker.ok("service ps app --no-trunc --format {{.Error}}");
+        wait::that(errors.contains(&told), errors)
+    });
+    docker.ok("service rm app");
+    let asked: Vec<String> = asked.try_iter().collect();
+    assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");
+    desk.is_refused(&pushed, "the rule for * accepts no image");
+
+    // notation keeps a list under a tag, for registries such as this one.
+    desk.notation(&format!("sign --insecure-registry --key anna {pushed}"));
+    assert_eq!(docker.ok(&format!("run --rm {image} echo signed")), "signed");
+    desk.write("policy.json", "{");
+    assert!(docker.fails(&format!("pull {image}")).err.contains("read the signature policy"));
+    desk.policy(json!([free]));
+    docker.ok(&format!("pull {pushed}"));
+    assert!(
+        desk.nodes.cli(1).fails(&format!("image verify {pushed}")).err.contains("no rule needs a signature")
+    );
+}

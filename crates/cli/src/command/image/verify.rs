@@ -1,0 +1,38 @@
+//! `gantry image verify`
+
+use crate::client::{Call, Query};
+use crate::context::Context;
+use crate::error::Result;
+use crate::table;
+use clap::Args;
+use gantry_api::signature::Verified;
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Verify for this platform instead of the daemon's
+    #[arg(long)]
+    platform: Option<String>,
+    /// Image
+    #[arg(value_name = "NAME[:TAG|@DIGEST]")]
+    image: String,
+}
+
+/// Prints who has signed an image. Fails if the daemon would refuse it, or has no rule for it.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let Arguments { platform, image } = arguments;
+    let call =
+        Call::get("/gantry/signatures").query(Query::new().set("name", &image).option("platform", platform));
+    let call = call.header_option("X-Registry-Auth", context.config()?.header_for(&image)?);
+    let verified: Verified = context.client.json(call).await?;
+    table::line(&format!("Digest: {}\nRule: {}", verified.digest, verified.rule));
+    for signature in verified.signatures {
+        let part = if signature.signs == verified.digest {
+            String::new()
+        } else {
+            format!(" for {}", signature.signs)
+        };
+        table::line(&format!("Signed by {} ({}){part}", signature.signer, signature.format));
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Checking the signatures of an image at its registry, for a pull or for somebody who only asks.
+
+use gantry_model::digest::Digest;
+use gantry_model::platform::Platform;
+use gantry_model::reference::Reference;
+
+use super::{PullOptions, blocking, next_may_do_better, told};
+use crate::client::{Access, Client, Fetched, Registries};
+use crate::error::Result;
+use crate::signature::{Accepted, Policy, SignatureError};
+use crate::store::Store;
+
+/// An image that meets its rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verified {
+    /// Digest of the manifest or index that the name leads to.
+    pub digest: Digest,
+    /// The rule's pattern.
+    pub rule: String,
+    /// The signatures that count.
+    pub signatures: Vec<Accepted>,
+}
+
+/// Refuses an image that lacks the signatures that its name needs; `None` if it needs none. `top` is what the name leads to,
+/// and `chosen` is the manifest in it for one platform. The policy is read each time, so a change needs no restart.
+pub(super) async fn admit(
+    client: &Client,
+    reference: &Reference,
+    (top, chosen): (&Fetched, &Fetched),
+    registries: &Registries,
+) -> Result<Option<Verified>> {
+    let Some(path) = registries.signature_policy.clone() else { return Ok(None) };
+    let read = move || Ok(Policy::read(&path).map_err(SignatureError::from)?);
+    let Some(rule) = blocking("reading the signature policy", read).await?.into_rule(reference) else {
+        return Ok(None);
+    };
+    let mut digests = vec![top.digest, chosen.digest];
+    digests.dedup();
+    let signatures = rule.check(client, reference, &digests).await?;
+    Ok(Some(Verified { digest: top.digest, rule: rule.images, signatures }))
+}
+
+impl Store {
+    /// Checks an image as a pull would, without fetching it. A name that needs no signature is an error.
+    pub async fn verify(&self, reference: &Reference, options: &PullOptions) -> Result<Verified> {
+        let (reference, registries) = (reference.clone().with_default_tag(), &options.registries);
+        for mirror in registries.before(reference.domain()) {
+            let host = mirror.host.clone();
+            let result = match Client::at_mirror(mirror, &reference, registries).await {
+                Ok(client) => self.verify_at(&client, &reference, options).await,
+                Err(error) => Err(error.into()),
+            };
+            match result {
+                Err(error) if next_may_do_better(&error) => told(&host, &reference, &error),
+                other => return other,
+            }
+        }
+        let client = Client::open(&reference, Access::Pull, options.auth.clone(), registries).await?;
+        self.verify_at(&client, &reference, options).await
+    }
+
+    async fn verify_at(
+        &self,
+        client: &Client,
+        reference: &Reference,
+        options: &PullOptions,
+    ) -> Result<Verified> {
+        let top = client.manifest(&reference.selector()).await?;
+        let platform = options.platform.clone().unwrap_or_else(Platform::host);
+        let (chosen, _) = self.choose(client, reference, &top, &platform).await?;
+        let verified = admit(client, reference, (&top, &chosen), &options.registries).await?;
+        Ok(verified.ok_or_else(|| SignatureError::NoRule(reference.familiar()))?)
+    }
+}

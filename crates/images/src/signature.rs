@@ -1,0 +1,160 @@
+//! Signed images: whose signatures an image needs, and whether it has them (docs/signatures.md).
+//!
+//! `policy` finds the rule for a name. `find` fetches what the registry has, and `cosign` and `notation` read it into one
+//! form, a [`Signature`] that is known to be about the right digest. `signer` says who has made it. Everything from the
+//! registry is foreign: it is limited in number and size, and a signature that can't be read is only one that does not count.
+
+mod cosign;
+mod find;
+mod notation;
+mod policy;
+mod signer;
+
+use gantry_model::digest::Digest;
+use gantry_model::reference::Reference;
+use jiff::Timestamp;
+use rustls::pki_types::CertificateDer;
+
+use crate::client::Client;
+pub(crate) use policy::Rule;
+pub use policy::{Policy, PolicyError};
+
+/// The most reasons in an error, and the most characters of each.
+const REASONS: usize = 5;
+const LONGEST_REASON: usize = 300;
+
+/// Why an image is not accepted.
+#[derive(Debug, thiserror::Error)]
+pub enum SignatureError {
+    /// The rules can't be read. Then no image is pulled.
+    #[error(transparent)]
+    Policy(#[from] PolicyError),
+    /// It lacks a signature that its rule needs.
+    #[error("image {image} is refused: the rule for {rule} {wanted}; {found}")]
+    Refused {
+        /// Its name.
+        image: String,
+        /// The rule's pattern.
+        rule: String,
+        /// What is missing.
+        wanted: String,
+        /// What is there instead.
+        found: String,
+    },
+    /// There is nothing to verify.
+    #[error(
+        "verify {0}: no rule needs a signature for this name (see signature-policy in the daemon's settings)"
+    )]
+    NoRule(String),
+}
+
+/// A signature that a rule accepts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Accepted {
+    /// The rule's name for who has made it.
+    pub signer: String,
+    /// Its format.
+    pub format: &'static str,
+    /// What it signs: the index, or the manifest of one platform.
+    pub digest: Digest,
+}
+
+/// What a signature says, before anybody is believed.
+struct Signature {
+    format: &'static str,
+    family: Family,
+    /// The bytes that are signed.
+    message: Vec<u8>,
+    value: Vec<u8>,
+    /// The signer's certificate first. Empty for a plain key.
+    chain: Vec<CertificateDer<'static>>,
+}
+
+/// How a key is used. The two tools pad for RSA and write ECDSA's numbers in different ways.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Family {
+    Cosign,
+    Notation,
+}
+
+/// A signature, or why it does not count.
+type Reading = Result<Signature, String>;
+
+impl Rule {
+    /// Returns the signatures by which an image meets the rule. Each of the digests determines all of its content.
+    pub(crate) async fn check(
+        &self,
+        client: &Client,
+        reference: &Reference,
+        digests: &[Digest],
+    ) -> Result<Vec<Accepted>, SignatureError> {
+        let (mut accepted, mut reasons) = (vec![None; self.signers.len()], Vec::new());
+        let now = Timestamp::now();
+        for digest in digests.iter().filter(|_| !self.signers.is_empty()) {
+            for reading in find::all(client, digest, now).await {
+                match reading {
+                    Ok(signature) => self.judge(&signature, digest, now, &mut accepted, &mut reasons),
+                    Err(why) => reasons.push(why),
+                }
+                // Some hundred signatures of RSA take a while.
+                tokio::task::yield_now().await;
+            }
+            if self.is_met(accepted.iter().flatten().count()) {
+                return Ok(accepted.into_iter().flatten().collect());
+            }
+        }
+        let missing = self.signers.iter().zip(&accepted).filter(|(_, found)| found.is_none());
+        let missing: Vec<&str> = missing.map(|(signer, _)| signer.name.as_str()).collect();
+        let (image, rule) = (reference.familiar(), self.images.clone());
+        Err(SignatureError::Refused {
+            image,
+            rule,
+            wanted: self.wanted(&missing),
+            found: told(reasons, &missing),
+        })
+    }
+
+    fn judge(
+        &self,
+        signature: &Signature,
+        digest: &Digest,
+        now: Timestamp,
+        accepted: &mut [Option<Accepted>],
+        reasons: &mut Vec<String>,
+    ) {
+        for (signer, place) in self.signers.iter().zip(accepted).filter(|(_, place)| place.is_none()) {
+            let (name, format) = (&signer.name, signature.format);
+            match signer.has_made(signature, now) {
+                Ok(()) => *place = Some(Accepted { signer: name.clone(), format, digest: *digest }),
+                Err(why) => reasons.push(format!("a signature ({format}) is not by {name}: {why}")),
+            }
+        }
+    }
+}
+
+/// The reasons as one line for a terminal.
+fn told(mut reasons: Vec<String>, missing: &[&str]) -> String {
+    reasons.sort();
+    reasons.dedup();
+    let plain =
+        |why: &String| why.chars().filter(|one| !one.is_control()).take(LONGEST_REASON).collect::<String>();
+    match reasons.as_slice() {
+        _ if missing.is_empty() => "no signature can change that".to_owned(),
+        [] => "there is none".to_owned(),
+        all => all.iter().take(REASONS).map(plain).collect::<Vec<_>>().join("; "),
+    }
+}
+
+/// Reads JSON for a [`Reading`].
+fn parse<'a, T: serde::Deserialize<'a>>(what: &str, text: &'a [u8]) -> Result<T, String> {
+    serde_json::from_slice(text).map_err(|error| format!("{what} is not valid: {error}"))
+}
+
+/// Refuses a signature of something else, which anybody can copy beside an image.
+fn is_about(signed: &str, digest: &Digest) -> Result<(), String> {
+    if signed == digest.to_string() {
+        Ok(())
+    } else {
+        Err(format!("a signature is for another image, {signed}"))
+    }
+}

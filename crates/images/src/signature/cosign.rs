@@ -1,0 +1,65 @@
+//! cosign's two formats: a payload with its signature in annotations ("simple signing"), and Sigstore's bundle.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use gantry_model::digest::Digest;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use serde_json::Value;
+
+use super::{Family, Reading, Signature, is_about, parse};
+
+pub(super) const SIMPLE: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
+/// The beginning of the types of all versions.
+pub(super) const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
+/// The predicate of a signature. Other bundles are attestations: they say something about an image, which may be bad.
+pub(super) const SIGNS: &str = "https://sigstore.dev/cosign/sign/v1";
+const STATEMENT: &str = "application/vnd.in-toto+json";
+
+fn decode(text: Option<&str>) -> Result<Vec<u8>, String> {
+    text.and_then(|text| STANDARD.decode(text).ok())
+        .ok_or_else(|| "a signature of cosign lacks a part".to_owned())
+}
+
+pub(super) fn simple(payload: Vec<u8>, annotations: &BTreeMap<String, String>, digest: &Digest) -> Reading {
+    let said: Value = parse("the payload of a signature", &payload)?;
+    if said["critical"]["type"] != "cosign container image signature" {
+        return Err("a payload is not that of an image's signature".to_owned());
+    }
+    is_about(said["critical"]["image"]["docker-manifest-digest"].as_str().unwrap_or_default(), digest)?;
+    let value = decode(annotations.get("dev.cosignproject.cosign/signature").map(String::as_str))?;
+    let texts =
+        ["dev.sigstore.cosign/certificate", "dev.sigstore.cosign/chain"].map(|key| annotations.get(key));
+    let chain = texts.into_iter().flatten().flat_map(|text| CertificateDer::pem_slice_iter(text.as_bytes()));
+    let chain =
+        chain.collect::<Result<_, _>>().map_err(|error| format!("a signature's certificate: {error}"))?;
+    Ok(Signature { format: "cosign", family: Family::Cosign, message: payload, value, chain })
+}
+
+pub(super) fn bundle(text: &[u8], digest: &Digest) -> Reading {
+    let bundle: Value = parse("a bundle", text)?;
+    let (envelope, material) = (&bundle["dsseEnvelope"], &bundle["verificationMaterial"]);
+    let payload = decode(envelope["payload"].as_str())?;
+    let said: Value = parse("the statement of a bundle", &payload)?;
+    if said["predicateType"] != SIGNS {
+        return Err("a bundle is an attestation and no signature".to_owned());
+    }
+    is_about(
+        &format!("sha256:{}", said["subject"][0]["digest"]["sha256"].as_str().unwrap_or_default()),
+        digest,
+    )?;
+    let older = material["x509CertificateChain"]["certificates"].as_array().into_iter().flatten();
+    let chain = material.get("certificate").into_iter().chain(older);
+    let chain = chain.map(|one| decode(one["rawBytes"].as_str()).map(CertificateDer::from));
+    // DSSE's "pre-authentication encoding". With the type that we expect, a payload of another type does not verify.
+    let head = format!("DSSEv1 {} {STATEMENT} {} ", STATEMENT.len(), payload.len());
+    Ok(Signature {
+        format: "cosign bundle",
+        family: Family::Cosign,
+        message: [head.into_bytes(), payload].concat(),
+        value: decode(envelope["signatures"][0]["sig"].as_str())?,
+        chain: chain.collect::<Result<_, _>>()?,
+    })
+}

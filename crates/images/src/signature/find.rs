@@ -1,0 +1,94 @@
+//! The places of signatures in a registry: cosign's tag `sha256-….sig`, and the referrers of a digest.
+
+use gantry_model::digest::Digest;
+use gantry_model::error::chain;
+use jiff::Timestamp;
+
+use super::{Reading, cosign, notation, parse};
+use crate::client::{Client, ClientError};
+use crate::oci::{Descriptor, Manifest};
+use crate::referrer;
+
+/// The most manifests and the most signatures that are read for one digest, and the most bytes of a signature.
+const MOST: usize = 100;
+const LARGEST: u64 = 256 << 10;
+
+/// The types under which signatures are listed. Some clients list a bundle by the type of its empty configuration.
+const LISTED_AS: [&str; 4] = [
+    cosign::BUNDLE,
+    notation::ARTIFACT,
+    "application/vnd.dev.cosign.artifact.sig.v1+json",
+    "application/vnd.oci.empty.v1+json",
+];
+
+/// The signatures of a digest. What can't be fetched is a reason among the others.
+pub(super) async fn all(client: &Client, digest: &Digest, now: Timestamp) -> Vec<Reading> {
+    let (mut readings, mut selectors) = (Vec::new(), vec![format!("sha256-{}.sig", digest.hex())]);
+    match referrer::of(client, digest).await {
+        Ok(listed) => {
+            selectors.extend(listed.iter().filter(|it| may_sign(it)).map(|it| it.digest.to_string()))
+        }
+        Err(error) => readings.push(Err(format!("list the signatures: {}", chain(&error)))),
+    }
+    for selector in selectors.iter().take(MOST) {
+        match collect(client, selector, digest, now, &mut readings).await {
+            Ok(()) | Err(ClientError::NotFound { .. }) => {}
+            Err(error) => {
+                readings.push(Err(format!("fetch a signature: {}", chain(&error))));
+                // A registry that fails would be asked again and again, each time with patience.
+                if error.is_transient() {
+                    break;
+                }
+            }
+        }
+        if readings.len() >= MOST {
+            readings.push(Err(format!("only {MOST} signatures were read")));
+            break;
+        }
+    }
+    readings
+}
+
+/// Adds the signatures in one manifest.
+async fn collect(
+    client: &Client,
+    selector: &str,
+    digest: &Digest,
+    now: Timestamp,
+    readings: &mut Vec<Reading>,
+) -> Result<(), ClientError> {
+    match parse::<Manifest>("a signature's manifest", &client.manifest(selector).await?.content) {
+        Err(why) => readings.push(Err(why)),
+        Ok(manifest) => {
+            // cosign appends, so the newest signature is the last.
+            let layers = manifest.layers.iter().rev().filter(|layer| is_signature(layer));
+            for layer in layers.take(MOST.saturating_sub(readings.len())) {
+                readings.push(read(layer, client.small_blob(&layer.digest, LARGEST).await?, digest, now));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn may_sign(listed: &Descriptor) -> bool {
+    let predicate = listed.annotations.as_ref().and_then(|all| all.get("dev.sigstore.bundle.predicateType"));
+    predicate.is_none_or(|predicate| predicate == cosign::SIGNS)
+        && listed
+            .artifact_type
+            .as_ref()
+            .is_none_or(|kind| LISTED_AS.iter().any(|known| kind.starts_with(known)))
+}
+
+fn is_signature(layer: &Descriptor) -> bool {
+    let kind = layer.media_type.as_str();
+    [cosign::SIMPLE, notation::JWS, notation::COSE].contains(&kind) || kind.starts_with(cosign::BUNDLE)
+}
+
+fn read(layer: &Descriptor, content: Vec<u8>, digest: &Digest, now: Timestamp) -> Reading {
+    match layer.media_type.as_str() {
+        cosign::SIMPLE => cosign::simple(content, &layer.annotations.clone().unwrap_or_default(), digest),
+        notation::JWS => notation::jws(&content, digest, now),
+        notation::COSE => notation::cose(&content, digest, now),
+        _ => cosign::bundle(&content, digest),
+    }
+}

@@ -1,0 +1,205 @@
+//! The policy: a file of rules that say which images need whose signatures. The first rule that fits a name counts.
+
+use std::path::{Path, PathBuf};
+
+use gantry_model::reference::{DEFAULT_DOMAIN, Reference};
+use serde::Deserialize;
+
+use super::signer::{Signer, Written};
+
+/// Docker Hub's other names.
+const HUB: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
+
+/// Why a policy can't be used.
+#[derive(Debug, thiserror::Error)]
+#[error("read the signature policy {}", path.display())]
+pub struct PolicyError {
+    path: PathBuf,
+    #[source]
+    source: Box<dyn std::error::Error + Send + Sync>,
+}
+
+/// See the module's text.
+#[derive(Debug)]
+pub struct Policy(Vec<Rule>);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    rules: Vec<WrittenRule>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WrittenRule {
+    images: String,
+    #[serde(default)]
+    needs: Needs,
+    #[serde(default)]
+    signers: Vec<Written>,
+}
+
+/// How many of a rule's signers must have signed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Needs {
+    /// One. Without signers, every image is refused.
+    #[default]
+    Any,
+    All,
+    Nothing,
+}
+
+/// What some images need.
+#[derive(Debug)]
+pub(crate) struct Rule {
+    /// The pattern as it is written.
+    pub images: String,
+    names: Names,
+    needs: Needs,
+    pub(super) signers: Vec<Signer>,
+}
+
+/// Whole names in the form of [`canonical`].
+#[derive(Debug)]
+enum Names {
+    One(String),
+    Beginning(String),
+}
+
+impl Policy {
+    /// Reads the file, and the keys and certificates that it names. Blocks.
+    pub fn read(path: &Path) -> Result<Policy, PolicyError> {
+        let read = || {
+            let file: File = serde_json::from_slice(&std::fs::read(path)?)?;
+            let folder = path.parent().unwrap_or(Path::new("/"));
+            let rule = |written: WrittenRule| {
+                let images = written.images.clone();
+                Rule::new(written, folder).map_err(|why| format!("the rule for {images}: {why}"))
+            };
+            Ok(Policy(file.rules.into_iter().map(rule).collect::<Result<_, _>>()?))
+        };
+        read().map_err(|source| PolicyError { path: path.to_owned(), source })
+    }
+
+    /// The rule for an image; `None` if it needs no signature.
+    pub(crate) fn into_rule(self, reference: &Reference) -> Option<Rule> {
+        let name = canonical(reference);
+        let fits = |rule: &Rule| match &rule.names {
+            Names::One(one) => name == *one,
+            Names::Beginning(beginning) => name.starts_with(beginning),
+        };
+        self.0.into_iter().find(fits).filter(|rule| rule.needs != Needs::Nothing)
+    }
+}
+
+impl Rule {
+    fn new(written: WrittenRule, folder: &Path) -> Result<Rule, String> {
+        let WrittenRule { images, needs, signers } = written;
+        match (needs, signers.is_empty()) {
+            (Needs::All, true) => return Err("it needs all signers, and names none".to_owned()),
+            (Needs::Nothing, false) => return Err("it needs nothing, and names signers".to_owned()),
+            _ => {}
+        }
+        let names = names(&images).ok_or("expected *, REGISTRY/PATH/* or a name without a tag")?;
+        let signers = signers.into_iter().map(|signer| Signer::read(signer, folder));
+        Ok(Rule { images, names, needs, signers: signers.collect::<Result<_, _>>()? })
+    }
+
+    pub(super) fn is_met(&self, signed: usize) -> bool {
+        signed >= if self.needs == Needs::All { self.signers.len() } else { 1 }
+    }
+
+    /// What an image lacks, after "the rule".
+    pub(super) fn wanted(&self, missing: &[&str]) -> String {
+        match missing {
+            [] => "accepts no image".to_owned(),
+            _ => format!(
+                "needs a signature by {}",
+                missing.join(if self.needs == Needs::All { " and " } else { " or " })
+            ),
+        }
+    }
+}
+
+fn names(pattern: &str) -> Option<Names> {
+    // Two components, so that a name on Docker Hub does not become an official one.
+    const ANY: &str = "x/x";
+    let whole = |text: &str| {
+        let plain =
+            Reference::parse(text).ok().filter(|name| name.tag().is_none() && name.digest().is_none());
+        plain.as_ref().map(canonical)
+    };
+    match pattern.strip_suffix('*') {
+        Some("") => Some(Names::Beginning(String::new())),
+        Some(folder) if folder.ends_with('/') => {
+            Some(Names::Beginning(whole(&format!("{folder}{ANY}"))?.strip_suffix(ANY)?.to_owned()))
+        }
+        Some(_) => None,
+        // "registry.example" alone would be an official image of Docker Hub, and the rule would fit nothing.
+        None if !pattern.contains('/') && pattern.contains('.') => None,
+        None => whole(pattern).map(Names::One),
+    }
+}
+
+/// A name in which other spellings of the same registry are the same.
+fn canonical(reference: &Reference) -> String {
+    let domain = reference.domain().to_ascii_lowercase();
+    let with_port = domain.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
+    let domain = match with_port {
+        Some((host, 80 | 443)) => host.to_owned(),
+        Some((host, port)) => format!("{host}:{port}"),
+        None => domain,
+    };
+    format!("{}/{}", if HUB.contains(&domain.as_str()) { DEFAULT_DOMAIN } else { &domain }, reference.path())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gantry_model::error::chain;
+
+    fn policy(rules: &str) -> Result<Policy, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), format!(r#"{{"rules": [{rules}]}}"#)).unwrap();
+        Policy::read(file.path()).map_err(|error| chain(&error))
+    }
+
+    #[test]
+    fn the_first_rule_that_fits_counts_however_the_registry_is_spelled() {
+        let rules = r#"{"images": "reg.example/team/free", "needs": "nothing"}, {"images": "reg.example/team/*"},
+            {"images": "alpine"}, {"images": "docker.io/*"}, {"images": "reg.example:5000/*"}"#;
+        for (image, wanted) in [
+            ("reg.example/team/free:1", None),
+            ("reg.example/team/free/deeper", Some("reg.example/team/*")),
+            ("REG.example:0443/team/app", Some("reg.example/team/*")),
+            ("reg.example/teams/app", None),
+            ("reg.example.evil/team/app", None),
+            ("reg.example:05000/app", Some("reg.example:5000/*")),
+            ("registry-1.docker.io/library/alpine:3", Some("alpine")),
+            ("someone/alpine", Some("docker.io/*")),
+        ] {
+            let rule = policy(rules).unwrap().into_rule(&Reference::parse(image).unwrap());
+            assert_eq!(rule.map(|rule| rule.images).as_deref(), wanted, "{image}");
+        }
+    }
+
+    #[test]
+    fn a_rule_that_would_not_do_what_it_seems_to_is_refused() {
+        for (rule, told) in [
+            (r#"{"images": "reg.example"}"#, "expected *"),
+            (r#"{"images": "reg.example/app:1"}"#, "without a tag"),
+            (r#"{"images": "reg.example/app*"}"#, "expected *"),
+            (r#"{"images": "*", "signer": []}"#, "unknown field `signer`"),
+            (r#"{"images": "*", "needs": "all"}"#, "names none"),
+            (r#"{"images": "*", "signers": [{"key": "none.pub"}]}"#, "none.pub"),
+            (
+                r#"{"images": "*", "signers": [{"key": "a", "identity": "me"}]}"#,
+                "either a key or an authority",
+            ),
+        ] {
+            let error = policy(rule).unwrap_err();
+            assert!(error.contains(told), "{rule}: {error}");
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Signers: a public key, or the holders of certificates from an authority. Certificates must be valid now, because no
+//! time stamp or public log is asked.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use ring::signature::{self as ring_signature, UnparsedPublicKey, VerificationAlgorithm};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
+use serde::Deserialize;
+use x509_parser::objects::{oid_registry, oid2abbrev};
+use x509_parser::prelude::{FromDer, GeneralName, SubjectPublicKeyInfo, X509Certificate};
+
+use super::{Family, Signature};
+
+/// The extended key usage "code signing", 1.3.6.1.5.5.7.3.3 (RFC 5280, 4.2.1.12).
+const CODE_SIGNING: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 3];
+
+/// A signer in a policy file.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Written {
+    name: Option<String>,
+    key: Option<PathBuf>,
+    authority: Option<PathBuf>,
+    identity: Option<String>,
+    #[serde(default)]
+    subject: std::collections::BTreeMap<String, String>,
+}
+
+/// See the module's text.
+#[derive(Debug)]
+pub(super) struct Signer {
+    pub name: String,
+    proof: Proof,
+}
+
+#[derive(Debug)]
+enum Proof {
+    Key(Key),
+    Certificate { authorities: Vec<CertificateDer<'static>>, holder: Holder },
+}
+
+/// What a certificate must say about its holder.
+#[derive(Debug)]
+struct Holder {
+    /// One of its alternative names: a mail address, a URI or a host.
+    identity: Option<String>,
+    /// Parts of its subject, such as `O` and `CN`.
+    subject: std::collections::BTreeMap<String, String>,
+}
+
+impl Signer {
+    /// Reads its file, whose path may be relative to a folder.
+    pub fn read(written: Written, folder: &Path) -> Result<Signer, String> {
+        let Written { name, key, authority, identity, subject } = written;
+        let failed =
+            |path: &Path, why: &dyn std::fmt::Display| format!("read {}: {why}", folder.join(path).display());
+        let (file, proof) =
+            match (&key, &authority) {
+                (Some(path), None) if identity.is_none() && subject.is_empty() => {
+                    let der = SubjectPublicKeyInfoDer::from_pem_file(folder.join(path))
+                        .map_err(|why| failed(path, &why))?;
+                    let (_, info) = SubjectPublicKeyInfo::from_der(&der).map_err(|why| failed(path, &why))?;
+                    (path, Proof::Key(Key::of(&info).map_err(|why| failed(path, &why))?))
+                }
+                (None, Some(path)) => {
+                    let all = CertificateDer::pem_file_iter(folder.join(path)).and_then(Iterator::collect);
+                    let authorities: Vec<_> = all.map_err(|why| failed(path, &why))?;
+                    if authorities.is_empty() {
+                        return Err(failed(path, &"it has no certificate"));
+                    }
+                    (
+                        path,
+                        Proof::Certificate {
+                            authorities,
+                            holder: Holder { identity: identity.clone(), subject },
+                        },
+                    )
+                }
+                _ => return Err(
+                    "a signer has either a key or an authority; identity and subject go with an authority"
+                        .to_owned(),
+                ),
+            };
+        Ok(Signer { name: name.or(identity).unwrap_or_else(|| file.display().to_string()), proof })
+    }
+
+    /// Says why a signature is not this signer's.
+    pub fn has_made(&self, signature: &Signature, now: Timestamp) -> Result<(), String> {
+        let (authorities, holder) = match &self.proof {
+            Proof::Key(key) => return key.has_made(signature),
+            Proof::Certificate { authorities, holder } => (authorities, holder),
+        };
+        let (own, between) = signature.chain.split_first().ok_or("it has no certificate")?;
+        let (_, certificate) =
+            X509Certificate::from_der(own).map_err(|why| format!("its certificate: {why}"))?;
+        let validity = certificate.validity();
+        if !(validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now.as_second()) {
+            return Err(format!(
+                "its certificate is valid from {} to {}",
+                validity.not_before, validity.not_after
+            ));
+        }
+        // A certificate that the administrator names itself needs nobody to vouch for it.
+        if !authorities.contains(own) {
+            leads_to(authorities, own, between, now)
+                .map_err(|why| format!("its certificate is not trusted: {why}"))?;
+        }
+        holder.holds(&certificate)?;
+        Key::of(certificate.public_key())?.has_made(signature)
+    }
+}
+
+fn leads_to(
+    authorities: &[CertificateDer<'_>],
+    own: &CertificateDer<'_>,
+    between: &[CertificateDer<'_>],
+    now: Timestamp,
+) -> Result<(), webpki::Error> {
+    let anchors: Vec<_> =
+        authorities.iter().map(webpki::anchor_from_trusted_cert).collect::<Result<_, _>>()?;
+    let now = UnixTime::since_unix_epoch(Duration::from_secs(now.as_second().unsigned_abs()));
+    let (own, usage) =
+        (webpki::EndEntityCert::try_from(own)?, webpki::KeyUsage::required_if_present(CODE_SIGNING));
+    own.verify_for_usage(webpki::ALL_VERIFICATION_ALGS, &anchors, between, now, usage, None, None).map(drop)
+}
+
+impl Holder {
+    fn holds(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
+        let extension = certificate.subject_alternative_name().ok().flatten();
+        let names =
+            extension.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match name {
+                GeneralName::RFC822Name(name) | GeneralName::URI(name) | GeneralName::DNSName(name) => {
+                    Some(*name)
+                }
+                _ => None,
+            });
+        let names: Vec<&str> = names.collect();
+        let has_part = |(key, value): (&String, &String)| {
+            certificate.subject().iter_attributes().any(|part| {
+                oid2abbrev(part.attr_type(), oid_registry()).is_ok_and(|name| name.eq_ignore_ascii_case(key))
+                    && part.as_str().is_ok_and(|text| text == value)
+            })
+        };
+        if self.identity.as_deref().is_none_or(|name| names.contains(&name))
+            && self.subject.iter().all(has_part)
+        {
+            return Ok(());
+        }
+        Err(format!("its certificate is that of {} {names:?}", certificate.subject()))
+    }
+}
+
+/// A public key.
+#[derive(Debug)]
+struct Key {
+    kind: Kind,
+    bytes: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    P256,
+    P384,
+    Rsa,
+    Ed25519,
+}
+
+impl Key {
+    fn of(info: &SubjectPublicKeyInfo<'_>) -> Result<Key, String> {
+        let curve =
+            info.algorithm.parameters.as_ref().and_then(|curve| Some(curve.as_oid().ok()?.to_id_string()));
+        // RFC 5480, 2.1.1; RFC 3279, 2.3.1; RFC 8410, 3.
+        let kind = match (info.algorithm.algorithm.to_id_string().as_str(), curve.as_deref()) {
+            ("1.2.840.10045.2.1", Some("1.2.840.10045.3.1.7")) => Kind::P256,
+            ("1.2.840.10045.2.1", Some("1.3.132.0.34")) => Kind::P384,
+            ("1.2.840.113549.1.1.1", _) => Kind::Rsa,
+            ("1.3.101.112", _) => Kind::Ed25519,
+            _ => return Err("the key is none of P-256, P-384, RSA and Ed25519".to_owned()),
+        };
+        Ok(Key { kind, bytes: info.subject_public_key.data.to_vec() })
+    }
+
+    /// The key alone decides about the algorithms. What a signature says about them is not believed.
+    fn has_made(&self, signature: &Signature) -> Result<(), String> {
+        use ring_signature::*;
+        let algorithms: &[&'static dyn VerificationAlgorithm] = match (signature.family, self.kind) {
+            (Family::Cosign, Kind::P256) => &[&ECDSA_P256_SHA256_ASN1],
+            (Family::Cosign, Kind::P384) => &[&ECDSA_P384_SHA256_ASN1, &ECDSA_P384_SHA384_ASN1],
+            (Family::Cosign, Kind::Rsa) => &[&RSA_PKCS1_2048_8192_SHA256],
+            (Family::Notation, Kind::P256) => &[&ECDSA_P256_SHA256_FIXED],
+            (Family::Notation, Kind::P384) => &[&ECDSA_P384_SHA384_FIXED],
+            (Family::Notation, Kind::Rsa) => {
+                &[&RSA_PSS_2048_8192_SHA256, &RSA_PSS_2048_8192_SHA384, &RSA_PSS_2048_8192_SHA512]
+            }
+            (_, Kind::Ed25519) => &[&ED25519],
+        };
+        let fits = |algorithm: &&'static dyn VerificationAlgorithm| {
+            UnparsedPublicKey::new(*algorithm, &self.bytes)
+                .verify(&signature.message, &signature.value)
+                .is_ok()
+        };
+        if algorithms.iter().any(fits) { Ok(()) } else { Err("the key does not fit".to_owned()) }
+    }
+}
