@@ -23,7 +23,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-dockerfile", &["model"]),
     ("gantry-compose", &["model"]),
     ("gantry-buildkit", &["model"]),
-    ("gantry-logging", &["model", "linux", "runtime", "images"]),
+    ("gantry-logging", &["model", "linux", "runtime", "images", "plugin"]),
     (
         "gantry-engine",
         &["model", "api", "linux", "database", "runtime", "network", "images", "plugin", "logging"],

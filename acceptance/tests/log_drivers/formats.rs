@@ -1,7 +1,7 @@
 //! What each kind of receiver gets, and where the choice of a driver comes from.
 
 use crate::receivers::{Journal, Receiver};
-use crate::{SOON, await_event, await_no_queue, log_flags, run};
+use crate::{SOON, await_event, await_no_queue, is_now, log_flags, run};
 use acceptance::nodes::{IMAGE, Nodes, Setup};
 use acceptance::suite::Case;
 use acceptance::wait;
@@ -31,10 +31,6 @@ fn has(found: &Value, wanted: &Value) {
     for (key, value) in wanted.as_object().expect("an object") {
         assert_eq!(&found[key], value, "{key} of {found}");
     }
-}
-
-fn is_now(seconds: f64) -> bool {
-    (Timestamp::now().as_second() as f64 - seconds).abs() < 60.0
 }
 
 fn rsyslog_reads_each_format(nodes: &Nodes) {

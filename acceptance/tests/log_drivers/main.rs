@@ -2,10 +2,12 @@
 
 mod faults;
 mod formats;
+mod plugins;
 mod receivers;
 
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::{suite, wait};
+use jiff::Timestamp;
 use serde_json::Value;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,7 +21,7 @@ fn main() -> ExitCode {
         receivers::make_certificates(&nodes);
         nodes
     };
-    suite::run("log_drivers", node, &[formats::CASES, faults::CASES].concat())
+    suite::run("log_drivers", node, &[formats::CASES, faults::CASES, plugins::CASES].concat())
 }
 
 /// Runs a script with these flags. `log` is a driver and its options, with spaces between them.
@@ -30,6 +32,10 @@ fn run(nodes: &Nodes, flags: &str, log: &str, script: &str) -> String {
 
 fn log_flags(log: &str) -> String {
     format!("--log-driver {}", log.split_whitespace().collect::<Vec<_>>().join(" --log-opt "))
+}
+
+fn is_now(seconds: f64) -> bool {
+    (Timestamp::now().as_second() as f64 - seconds).abs() < 60.0
 }
 
 /// Waits for an event of a container, and returns its attributes.

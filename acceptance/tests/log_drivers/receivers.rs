@@ -106,46 +106,62 @@ fn await_port(nodes: &Nodes, port: u16) {
     });
 }
 
-/// systemd's journal, in folders that only the node's daemon sees.
-pub struct Journal {
-    programs: Programs,
+/// An empty folder in place of the host's, for the node alone.
+pub struct Hidden {
     holder: String,
+    folder: &'static str,
+}
+
+impl Hidden {
+    pub fn new(nodes: &Nodes, folder: &'static str) -> Hidden {
+        let hidden = Hidden { holder: nodes.playground().nodes[0].holder().to_string(), folder };
+        packages::printed(
+            &mut hidden.command(&format!("mkdir -p {folder} && mount -t tmpfs hidden {folder}")),
+        );
+        hidden
+    }
+
+    /// A script that sees it.
+    pub fn command(&self, script: &str) -> Command {
+        let mut command = Command::new("nsenter");
+        command.args(["--mount", "--net", "--target", &self.holder, "sh", "-c", script]);
+        command
+    }
+}
+
+impl Drop for Hidden {
+    fn drop(&mut self) {
+        let _gone = self.command(&format!("umount --lazy {}", self.folder)).status();
+    }
+}
+
+/// systemd's journal, which only the node sees.
+pub struct Journal {
+    _programs: Programs,
+    hidden: Hidden,
 }
 
 impl Journal {
     pub fn start(nodes: &Nodes) -> Journal {
-        let holder = nodes.playground().nodes[0].holder().to_string();
-        let mut journal = Journal { programs: Programs(Vec::new()), holder };
-        packages::printed(&mut journal.inside("mount -t tmpfs journal /run/systemd"));
-        // Its own files are hidden even from the node, which has the host's /run.
+        let hidden = Hidden::new(nodes, "/run/systemd");
+        // It gets a /run of its own, because the node has the host's.
         let script = "mkdir /run/systemd/journal /run/systemd/run && exec unshare --mount sh -c \
             'cd /run/systemd && mkdir run/systemd && mount --bind . run/systemd && mount --rbind run /run \
             && exec /lib/systemd/systemd-journald'";
-        journal.programs.0.push(journal.inside(script).stdout(Stdio::null()).spawn().expect("journald"));
-        journal
-    }
-
-    fn inside(&self, script: &str) -> Command {
-        let mut command = Command::new("nsenter");
-        command.args(["--mount", "--target", &self.holder, "sh", "-c", script]);
-        command
+        let journald = hidden.command(script).stdout(Stdio::null()).spawn().expect("journald");
+        Journal { _programs: Programs(vec![journald]), hidden }
     }
 
     /// Waits for so many entries of a container.
     pub fn await_count(&self, name: &str, count: usize) -> Vec<Value> {
         let line = format!("journalctl -D /run/systemd/run/log/journal --all -o json CONTAINER_NAME={name}");
         wait::until("the entries of the journal", SOON, || {
-            let answer =
-                acceptance::docker::answer(wait::output(&mut self.inside(&line)).expect("journalctl"));
+            let answer = acceptance::docker::answer(
+                wait::output(&mut self.hidden.command(&line)).expect("journalctl"),
+            );
             let found: Vec<Value> =
                 answer.out.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
             if found.len() >= count { Ok(found) } else { Err(format!("{found:?} {}", answer.err)) }
         })
-    }
-}
-
-impl Drop for Journal {
-    fn drop(&mut self) {
-        let _gone = self.inside("umount --lazy /run/systemd").status();
     }
 }

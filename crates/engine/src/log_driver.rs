@@ -45,12 +45,20 @@ pub(crate) fn complete(log: &mut Log, defaults: &EngineConfig) {
 pub fn check_log_defaults(defaults: &EngineConfig) -> Result<()> {
     let mut log = Log::default();
     complete(&mut log, defaults);
-    choose(&log, defaults)?;
+    // A plug-in may be installed later.
+    read(&log, defaults)?;
     file(&defaults.default_log_options, CACHE, defaults).map(drop)
 }
 
 /// Chooses the file of a container's log. Unknown options are refused. Also returns warnings for the user.
 pub(crate) fn choose(log: &Log, defaults: &EngineConfig) -> Result<(LogChoice, Vec<String>)> {
+    if !log_drivers().contains(&log.driver.as_str()) && defaults.plugins.known_as(&log.driver).is_none() {
+        return Err(parameter(format!("logger: no log driver named '{}' is registered", log.driver)));
+    }
+    read(log, defaults)
+}
+
+fn read(log: &Log, defaults: &EngineConfig) -> Result<(LogChoice, Vec<String>)> {
     if log.driver == "none" {
         return Ok((LogChoice::None, Vec::new()));
     }

@@ -1,15 +1,15 @@
 //! The drivers by their names, and the options that all of them have.
 
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::line::Format;
 use crate::options::Options;
 use crate::origin::Origin;
 use crate::route::Route;
-use crate::{fluentd, gelf, journald, splunk, syslog};
+use crate::{fluentd, gelf, journald, plugin, splunk, syslog};
 use gantry_runtime::monitor::WhenFull;
 use std::collections::BTreeMap;
 
-/// The drivers of this crate.
+/// The built-in drivers. Any other name is that of a plug-in.
 pub const NAMES: [&str; 5] = ["fluentd", "gelf", "journald", "splunk", "syslog"];
 
 /// Bytes that may wait for a receiver. They wait on the disk, so this is more than Docker's megabyte.
@@ -69,7 +69,7 @@ impl Plan {
             "journald" => journald::driver,
             "splunk" => splunk::driver,
             "syslog" => syslog::driver,
-            other => return Err(Error::NoDriver(other.to_owned())),
+            _ => plugin::driver,
         };
         let driver = read(&mut options, about)?;
         options.finish(&about.origin.driver)?;

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 /// See the module's text.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// There is no driver of this name.
-    #[error("logger: no log driver named '{0}' is registered")]
-    NoDriver(String),
+    /// A plug-in is missing, or fails.
+    #[error(transparent)]
+    Plugin(#[from] gantry_plugin::Error),
     /// The driver has no such option.
     #[error("unknown log opt '{key}' for {driver} log driver")]
     Unknown {
@@ -34,9 +34,9 @@ pub enum Error {
     /// The receiver can't be reached, or does not take the lines.
     #[error("{act} log receiver {receiver}")]
     Receiver {
-        /// `connect to` or `send to`.
+        /// What was tried.
         act: &'static str,
-        /// Its address.
+        /// Its address, or the name of a plug-in.
         receiver: String,
         /// The cause.
         #[source]

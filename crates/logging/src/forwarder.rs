@@ -8,12 +8,12 @@
 
 use crate::driver::{Driver, Plan};
 use crate::error::{Error, Result, in_queue};
-use crate::forwarders::Listener;
 use crate::line::{Batch, Format, Line, Piece, Stream, unique_id};
 use crate::origin::Origin;
 use crate::queue::{self, Reader};
 use crate::route::Connection;
 use gantry_model::error::chain;
+use gantry_plugin::Plugins;
 use gantry_runtime::monitor::queue::{Header, Kind};
 use jiff::Timestamp;
 use std::path::PathBuf;
@@ -38,6 +38,17 @@ pub enum Report {
     Dropped(u64),
 }
 
+/// Hears what happens to the lines of containers.
+pub type Listener = Arc<dyn Fn(&Origin, Report) + Send + Sync>;
+
+/// What all forwarders share.
+#[derive(Clone)]
+pub(crate) struct Node {
+    pub plugins: Plugins,
+    pub listener: Listener,
+    pub closing: CancellationToken,
+}
+
 /// What the engine has last said about a container.
 pub(crate) struct Subject {
     pub origin: Arc<Origin>,
@@ -48,8 +59,7 @@ pub(crate) struct Subject {
 pub(crate) struct Forwarder {
     folder: PathBuf,
     subject: watch::Receiver<Subject>,
-    closing: CancellationToken,
-    listener: Listener,
+    node: Node,
     origin: Arc<Origin>,
     driver: Driver,
     reader: Reader,
@@ -72,27 +82,15 @@ pub(crate) enum End {
 
 impl Forwarder {
     pub fn new(
+        node: Node,
         folder: PathBuf,
         driver: Driver,
+        connection: Option<Connection>,
         subject: watch::Receiver<Subject>,
-        listener: Listener,
-        closing: CancellationToken,
     ) -> Forwarder {
         let (origin, reader) = (Arc::clone(&subject.borrow().origin), Reader::open(&folder));
-        let (connection, pieces, failing_since) = Default::default();
-        Forwarder {
-            folder,
-            subject,
-            closing,
-            listener,
-            origin,
-            driver,
-            reader,
-            connection,
-            pieces,
-            held: 0,
-            failing_since,
-        }
+        let (pieces, held, failing_since) = Default::default();
+        Forwarder { folder, subject, node, origin, driver, reader, connection, pieces, held, failing_since }
     }
 
     /// Whether the container was started or has ended since the queue was last read.
@@ -119,16 +117,13 @@ impl Forwarder {
         // This is asked before the read, so the last lines of a run are found.
         let runs = self.look_at_subject()?;
         let Some(batch) = self.next_batch()? else {
-            if !runs || self.closing.is_cancelled() {
-                if let Some(connection) = self.connection.take() {
-                    connection.close().await;
-                }
+            if !runs || self.node.closing.is_cancelled() {
                 return Ok(Some(if runs { End::Closing } else { End::Drained }));
             }
             tokio::select! {
                 rung = queue::rung(&self.folder) => rung.map_err(in_queue("wait for", &self.folder))?,
                 _ = self.subject.changed() => {}
-                () = self.closing.cancelled() => {}
+                () = self.node.closing.cancelled() => {}
             }
             return Ok(None);
         };
@@ -144,7 +139,7 @@ impl Forwarder {
             self.report(Report::Resumed);
         }
         if runs && batch.bytes.len() < BATCH {
-            self.closing.run_until_cancelled(tokio::time::sleep(self.driver.route.gathering())).await;
+            self.node.closing.run_until_cancelled(tokio::time::sleep(self.driver.route.gathering())).await;
         }
         tokio::task::coop::consume_budget().await;
         Ok(None)
@@ -196,7 +191,7 @@ impl Forwarder {
         let (connection, lost) = match old {
             Some(sent) => sent,
             None => {
-                let mut connection = route.connect().await?;
+                let mut connection = route.connect(&self.node.plugins).await?;
                 let lost = route.send(&mut connection, batch).await?;
                 (connection, lost)
             }
@@ -215,7 +210,12 @@ impl Forwarder {
         }
         let pause =
             (self.failing_since.get_or_insert_with(Instant::now).elapsed() / 4).clamp(PAUSES.0, PAUSES.1);
-        self.closing.run_until_cancelled(tokio::time::sleep(pause)).await.is_some()
+        self.node.closing.run_until_cancelled(tokio::time::sleep(pause)).await.is_some()
+    }
+
+    /// Ends the connection. A later line would open another.
+    pub async fn close(&mut self) {
+        self.driver.route.close(&self.node.plugins, self.connection.take()).await;
     }
 
     /// Gives up the lines that are left.
@@ -230,7 +230,7 @@ impl Forwarder {
     }
 
     fn report(&self, report: Report) {
-        (self.listener)(&self.origin, report);
+        (self.node.listener)(&self.origin, report);
     }
 }
 

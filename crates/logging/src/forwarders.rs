@@ -5,9 +5,11 @@
 
 use crate::driver::{Driver, Plan};
 use crate::error::{Result, in_queue};
-use crate::forwarder::{End, Forwarder, Report, Subject};
+use crate::forwarder::{End, Forwarder, Listener, Node, Subject};
 use crate::origin::Origin;
+use crate::route::Connection;
 use gantry_model::error::chain;
+use gantry_plugin::Plugins;
 use gantry_runtime::monitor::QueueConfig;
 use gantry_runtime::monitor::queue::BELL;
 use rustix::fs::{CWD, Mode};
@@ -29,26 +31,22 @@ const PATIENCE: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a daemon that ends goes on sending.
 const LAST_CALL: Duration = Duration::from_secs(2);
 
-/// Hears what happens to the lines of containers.
-pub type Listener = Arc<dyn Fn(&Origin, Report) + Send + Sync>;
-
 /// See the module's text. Cloning is cheap.
 #[derive(Clone)]
 pub struct Forwarders {
     folder: PathBuf,
-    listener: Listener,
+    node: Node,
     patience: Duration,
     /// By container id. A folder is removed only under this lock.
     subjects: Arc<Mutex<HashMap<String, watch::Sender<Subject>>>>,
     tasks: TaskTracker,
-    closing: CancellationToken,
 }
 
 impl Forwarders {
     /// The queues in a folder. Those that exist wait for [`Forwarders::resume`].
-    pub fn new(folder: PathBuf, listener: Listener) -> Forwarders {
-        let (subjects, tasks, closing) = Default::default();
-        Forwarders { folder, listener, patience: PATIENCE, subjects, tasks, closing }
+    pub fn new(folder: PathBuf, plugins: Plugins, listener: Listener) -> Forwarders {
+        let node = Node { plugins, listener, closing: CancellationToken::new() };
+        Forwarders { folder, node, patience: PATIENCE, subjects: Arc::default(), tasks: TaskTracker::new() }
     }
 
     /// Goes on with the queues that an earlier daemon has left. A container that may run counts as running until
@@ -61,7 +59,7 @@ impl Forwarders {
             match origin.and_then(|origin| Ok((Plan::of(&origin)?, origin))) {
                 Ok((plan, origin)) => {
                     let subject = Subject { runs: may_run(&origin.id), origin: Arc::new(origin) };
-                    self.spawn(&mut self.subjects(), plan.driver, subject);
+                    self.spawn(plan.driver, None, subject);
                 }
                 // The rest of a removal, or of a start that never came.
                 Err(_) if !entry.path().join(ORIGIN).exists() => remove(&entry.path()),
@@ -75,22 +73,29 @@ impl Forwarders {
         }
     }
 
-    /// A container starts. Returns the instructions for its monitor.
+    /// A container starts. Returns the instructions for its monitor. One container is started by one caller at a time.
     pub async fn begin(&self, origin: Origin) -> Result<QueueConfig> {
-        let plan = Plan::of(&origin)?;
-        plan.driver.route.check_files()?;
-        if plan.needs_receiver() {
-            plan.driver.route.verify().await?;
-        }
-        let folder = self.folder.join(&origin.id);
-        let mut subjects = self.subjects();
-        prepare(&folder, &origin).map_err(in_queue("make", &folder))?;
+        let (plan, folder) = (Plan::of(&origin)?, self.folder.join(&origin.id));
+        let queue = QueueConfig { folder: folder.clone(), limit: plan.limit, when_full: plan.when_full };
         let subject = Subject { origin: Arc::new(origin), runs: true };
-        match subjects.get(&subject.origin.id) {
-            Some(known) => drop(known.send_replace(subject)),
-            None => self.spawn(&mut subjects, plan.driver, subject),
+        // The lines of an earlier run may still be on their way. The new ones follow them.
+        if let Some(known) = self.subjects().get(&subject.origin.id) {
+            prepare(&folder, &subject.origin).map_err(in_queue("make", &folder))?;
+            known.send_replace(subject);
+            return Ok(queue);
         }
-        Ok(QueueConfig { folder, limit: plan.limit, when_full: plan.when_full })
+        let begun = plan.driver.route.begin(&self.node.plugins, plan.needs_receiver()).await;
+        let prepared = |connection| {
+            prepare(&folder, &subject.origin).map(|()| connection).map_err(in_queue("make", &folder))
+        };
+        match begun.and_then(prepared) {
+            Ok(connection) => self.spawn(plan.driver, connection, subject),
+            Err(error) => {
+                plan.driver.route.close(&self.node.plugins, None).await;
+                return Err(error);
+            }
+        }
+        Ok(queue)
     }
 
     /// A container's monitor writes no more lines.
@@ -102,7 +107,7 @@ impl Forwarders {
 
     /// Sends what can be sent in a moment. The rest is left to the next daemon.
     pub async fn close(&self) {
-        self.closing.cancel();
+        self.node.closing.cancel();
         self.tasks.close();
         let _ = tokio::time::timeout(2 * LAST_CALL, self.tasks.wait()).await;
     }
@@ -111,17 +116,12 @@ impl Forwarders {
         self.subjects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn spawn(
-        &self,
-        subjects: &mut HashMap<String, watch::Sender<Subject>>,
-        driver: Driver,
-        subject: Subject,
-    ) {
+    fn spawn(&self, driver: Driver, connection: Option<Connection>, subject: Subject) {
         let id = subject.origin.id.clone();
         let (sender, subject) = watch::channel(subject);
-        let (listener, closing) = (Arc::clone(&self.listener), self.closing.clone());
-        let forwarder = Forwarder::new(self.folder.join(&id), driver, subject.clone(), listener, closing);
-        subjects.insert(id.clone(), sender);
+        let forwarder =
+            Forwarder::new(self.node.clone(), self.folder.join(&id), driver, connection, subject.clone());
+        self.subjects().insert(id.clone(), sender);
         self.tasks.spawn(self.clone().keep(id, forwarder, subject));
     }
 
@@ -131,8 +131,9 @@ impl Forwarders {
             let end = tokio::select! {
                 end = forwarder.run() => Some(end),
                 () = ended_long_ago(&mut subject, self.patience) => None,
-                () = async { self.closing.cancelled().await; tokio::time::sleep(LAST_CALL).await } => return,
+                () = async { self.node.closing.cancelled().await; tokio::time::sleep(LAST_CALL).await } => return,
             };
+            forwarder.close().await;
             match end {
                 Some(End::Closing) => return,
                 Some(End::Drained) => {}

@@ -1,4 +1,4 @@
-//! Log drivers that send the output of containers to receivers: journald, syslog, fluentd, gelf and splunk.
+//! Log drivers that send the output of containers to receivers: journald, syslog, fluentd, gelf, splunk, and plug-ins.
 //!
 //! ```text
 //! container ─► monitor ─► queue on the disk ─► forwarder in the daemon ─► receiver
@@ -14,7 +14,7 @@
 //! | `forwarder` | that task: woken by the queue's bell or by the end of a run; reads, sends, moves the cursor |
 //! | `queue` | the reading end of a queue, and its cursor |
 //! | `driver` | the drivers by name, and the options that all of them have |
-//! | `syslog`, `journald`, `fluentd`, `gelf`, `splunk` | the options and the format of each |
+//! | `syslog`, `journald`, `fluentd`, `gelf`, `splunk`, `plugin` | the options and the format of each |
 //! | `route`, `link` | how a batch gets to a receiver, and when it counts as delivered |
 //! | `line`, `origin`, `options`, `error` | the nouns |
 
@@ -29,6 +29,7 @@ mod line;
 mod link;
 mod options;
 mod origin;
+mod plugin;
 mod queue;
 mod route;
 mod splunk;
@@ -36,6 +37,6 @@ mod syslog;
 
 pub use driver::{NAMES, check};
 pub use error::Error;
-pub use forwarder::Report;
-pub use forwarders::{Forwarders, Listener};
+pub use forwarder::{Listener, Report};
+pub use forwarders::Forwarders;
 pub use origin::Origin;

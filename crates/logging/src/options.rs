@@ -74,6 +74,10 @@ impl<'a> Options<'a> {
         })
     }
 
+    pub fn take_all(&mut self) {
+        self.0.clear();
+    }
+
     /// Refuses what is left.
     pub fn finish(self, driver: &str) -> Result<()> {
         let unknown = |key: &str| Err(Error::Unknown { key: key.to_owned(), driver: driver.to_owned() });

@@ -3,7 +3,8 @@
 use crate::error::{Error, Result};
 use crate::line::Batch;
 use crate::link::{Address, Link, Stream};
-use crate::{fluentd, splunk};
+use crate::{fluentd, plugin, splunk};
+use gantry_plugin::Plugins;
 use std::io;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -21,6 +22,8 @@ pub(crate) enum Route {
     Acknowledged(Address),
     /// It is Splunk's event collector.
     Collector(splunk::Collector),
+    /// It reads a FIFO.
+    Plugin(plugin::Target),
 }
 
 /// A route that is open.
@@ -28,19 +31,17 @@ pub(crate) enum Connection {
     Plain(Link),
     Acknowledged(Stream),
     Collector(splunk::Client),
+    Plugin(plugin::Fifo),
 }
 
 impl Route {
-    fn address(&self) -> &Address {
+    /// The socket's address, or the plug-in's name.
+    fn place(&self) -> std::result::Result<&Address, &str> {
         match self {
-            Route::Plain(address) | Route::Acknowledged(address) => address,
-            Route::Collector(collector) => &collector.address,
+            Route::Plain(address) | Route::Acknowledged(address) => Ok(address),
+            Route::Collector(collector) => Ok(&collector.address),
+            Route::Plugin(target) => Err(&target.name),
         }
-    }
-
-    /// Refuses files that will never do, whether the receiver is there or not.
-    pub fn check_files(&self) -> Result<()> {
-        if let Address::Tls(_, tls) = self.address() { tls.config().map(drop) } else { Ok(()) }
     }
 
     /// How long lines may gather before they are sent. A batch costs far less than its lines one by one.
@@ -48,24 +49,37 @@ impl Route {
         Duration::from_millis(if matches!(self, Route::Collector(_)) { 250 } else { 10 })
     }
 
-    pub async fn connect(&self) -> Result<Connection> {
+    /// Refuses the start of a container whose lines could never be delivered, or, with `needs_receiver`, not now. Returns the
+    /// connection if it has made one.
+    pub async fn begin(&self, plugins: &Plugins, needs_receiver: bool) -> Result<Option<Connection>> {
+        if let Ok(Address::Tls(_, tls)) = self.place() {
+            tls.config()?;
+        }
+        match self {
+            // A plug-in hears of each container, and may refuse its options.
+            Route::Plugin(_) if !needs_receiver => match self.connect(plugins).await {
+                Err(Error::Plugin(error)) if error.is_refusal() => Err(error.into()),
+                Err(error @ Error::Plugin(gantry_plugin::Error::OtherKind { .. })) => Err(error),
+                other => Ok(other.ok()),
+            },
+            _ if !needs_receiver => Ok(None),
+            Route::Collector(collector) => {
+                within(CONNECTING, collector.verify()).await.map(|()| None).map_err(self.failed("connect to"))
+            }
+            _ => self.connect(plugins).await.map(Some),
+        }
+    }
+
+    pub async fn connect(&self, plugins: &Plugins) -> Result<Connection> {
         let connect = async {
-            Ok(match self {
+            Ok(Ok(match self {
                 Route::Plain(address) => Connection::Plain(address.connect().await?),
                 Route::Acknowledged(address) => Connection::Acknowledged(address.stream().await?),
                 Route::Collector(collector) => Connection::Collector(collector.connect().await?),
-            })
+                Route::Plugin(target) => return Ok(target.start(plugins).await.map(Connection::Plugin)),
+            }))
         };
-        within(CONNECTING, connect).await.map_err(self.failed("connect to"))
-    }
-
-    /// Fails if the receiver is not there.
-    pub async fn verify(&self) -> Result<()> {
-        let Route::Collector(collector) = self else {
-            self.connect().await?.close().await;
-            return Ok(());
-        };
-        within(CONNECTING, collector.verify()).await.map_err(self.failed("connect to"))
+        within(CONNECTING, connect).await.map_err(self.failed("connect to"))?
     }
 
     /// Delivers a batch. Returns how many of its messages can never be delivered.
@@ -76,22 +90,27 @@ impl Route {
                 within(ANSWERING, fluentd::send(stream, batch)).await.map(|()| 0)
             }
             Connection::Collector(client) => within(ANSWERING, client.send(batch)).await.map(|()| 0),
+            Connection::Plugin(fifo) => fifo.send(batch).await.map(|()| 0),
         };
         sent.map_err(self.failed("send to"))
     }
 
-    fn failed(&self, act: &'static str) -> impl FnOnce(io::Error) -> Error {
-        move |source| Error::Receiver { act, receiver: self.address().to_string(), source }
-    }
-}
-
-impl Connection {
     /// Says goodbye. Receivers complain about TLS that ends without that.
-    pub async fn close(self) {
-        if let Connection::Plain(Link::Stream(mut stream)) | Connection::Acknowledged(mut stream) = self {
-            // Everything is delivered, so a failure costs nothing.
+    pub async fn close(&self, plugins: &Plugins, connection: Option<Connection>) {
+        if let Route::Plugin(target) = self {
+            target.stop(plugins).await;
+        }
+        if let Some(Connection::Plain(Link::Stream(mut stream)) | Connection::Acknowledged(mut stream)) =
+            connection
+        {
+            // What is sent is confirmed, so a failure costs nothing.
             let _ = within(Duration::from_secs(1), stream.0.shutdown()).await;
         }
+    }
+
+    fn failed(&self, act: &'static str) -> impl FnOnce(io::Error) -> Error {
+        let receiver = || self.place().map_or_else(str::to_owned, Address::to_string);
+        move |source| Error::Receiver { act, receiver: receiver(), source }
     }
 }
 

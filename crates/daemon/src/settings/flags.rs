@@ -48,7 +48,7 @@ Containers
       --userns-remap USER[:GROUP]  Containers get the ids that /etc/subuid gives to this user; or default (docs/isolation.md)
       --selinux-enabled            Containers get labels of SELinux, each with categories of its own
       --default-ipc-mode MODE      private (default) or shareable; also --default-cgroupns-mode private or host
-      --log-driver NAME            json-file (default), local, none, journald, syslog, fluentd, gelf, splunk
+      --log-driver NAME            json-file (default), local, none, journald, syslog, fluentd, gelf, splunk, or a plug-in
       --log-opt KEY=VALUE          Option of the log driver: max-size, max-file, compress
 
 Networks

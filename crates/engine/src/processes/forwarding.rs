@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 pub(super) fn forwarders(context: &Arc<Context>) -> Forwarders {
     let (folder, context) = (context.config.data_dir.join("log-queues"), Arc::clone(context));
-    Forwarders::new(folder, Arc::new(move |origin, report| context.publish(event(origin, report))))
+    let plugins = context.config.plugins.clone();
+    Forwarders::new(folder, plugins, Arc::new(move |origin, report| context.publish(event(origin, report))))
 }
 
 /// The container may be gone by now, so its origin describes it.

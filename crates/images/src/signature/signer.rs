@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use ring::signature::{self as ring_signature, UnparsedPublicKey, VerificationAlgorithm};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
 use serde::Deserialize;
@@ -185,7 +184,7 @@ impl Key {
 
     /// The key alone decides about the algorithms. What a signature says about them is not believed.
     fn has_made(&self, signature: &Signature) -> Result<(), String> {
-        use ring_signature::*;
+        use ring::signature::*;
         let algorithms: &[&'static dyn VerificationAlgorithm] = match (signature.family, self.kind) {
             (Family::Cosign, Kind::P256) => &[&ECDSA_P256_SHA256_ASN1],
             (Family::Cosign, Kind::P384) => &[&ECDSA_P384_SHA256_ASN1, &ECDSA_P384_SHA384_ASN1],

@@ -2,23 +2,27 @@
 
 use super::*;
 use crate::driver::tests::origin;
+use crate::forwarder::Report;
 use gantry_runtime::monitor::queue::{Kind, Queue};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc;
 
-struct Node {
+struct Bench {
     folder: tempfile::TempDir,
     forwarders: Forwarders,
     reports: mpsc::UnboundedReceiver<Report>,
 }
 
-impl Node {
-    fn new(patience: Duration) -> Node {
+impl Bench {
+    fn new(patience: Duration) -> Bench {
         let (folder, (sender, reports)) = (tempfile::tempdir().unwrap(), mpsc::unbounded_channel());
         let listener: Listener = Arc::new(move |_, report| drop(sender.send(report)));
-        let forwarders = Forwarders { patience, ..Forwarders::new(folder.path().join("queues"), listener) };
-        Node { folder, forwarders, reports }
+        let forwarders = Forwarders {
+            patience,
+            ..Forwarders::new(folder.path().join("queues"), Plugins::default(), listener)
+        };
+        Bench { folder, forwarders, reports }
     }
 
     fn listen(&self) -> UnixListener {
@@ -48,38 +52,38 @@ impl Node {
 
 #[tokio::test]
 async fn lines_that_a_receiver_has_not_read_at_its_end_are_sent_again_before_those_of_the_next_run() {
-    let mut node = Node::new(PATIENCE);
-    let listener = node.listen();
-    node.run("syslog", "", &["one\n"]).await;
+    let mut bench = Bench::new(PATIENCE);
+    let listener = bench.listen();
+    bench.run("syslog", "", &["one\n"]).await;
     let (deaf, _) = listener.accept().await.unwrap();
     deaf.readable().await.unwrap();
-    node.run("syslog", "", &["two\n"]).await;
+    bench.run("syslog", "", &["two\n"]).await;
     drop(deaf);
-    assert!(matches!(node.report().await, Report::Failed(why) if why.starts_with("send to log receiver /")));
+    assert!(matches!(bench.report().await, Report::Failed(why) if why.starts_with("send to log receiver /")));
     let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
     for wanted in [": one", ": two"] {
         assert!(lines.next_line().await.unwrap().unwrap().ends_with(wanted));
     }
-    assert_eq!(node.report().await, Report::Resumed);
-    node.await_no_queue().await;
+    assert_eq!(bench.report().await, Report::Resumed);
+    bench.await_no_queue().await;
 }
 
 #[tokio::test]
 async fn a_receiver_that_confirms_something_else_has_failed() {
-    let mut node = Node::new(PATIENCE);
-    let listener = node.listen();
-    node.run("fluentd", "fluentd-request-ack=true", &["one\n"]).await;
+    let mut bench = Bench::new(PATIENCE);
+    let listener = bench.listen();
+    bench.run("fluentd", "fluentd-request-ack=true", &["one\n"]).await;
     let (mut liar, _) = listener.accept().await.unwrap();
     liar.read_u8().await.unwrap();
     liar.write_all(&[b'x'; 1000]).await.unwrap();
-    assert!(matches!(node.report().await, Report::Failed(why) if why.contains("confirmed something else")));
+    assert!(matches!(bench.report().await, Report::Failed(why) if why.contains("confirmed something else")));
 }
 
 #[tokio::test]
 async fn the_lines_of_an_ended_container_are_given_up_at_last_and_counted() {
-    let mut node = Node::new(Duration::from_millis(300));
-    node.run("syslog", "", &["one\n", "two\n", "three\n"]).await;
-    assert!(matches!(node.report().await, Report::Failed(why) if why.contains("No such file")));
-    assert_eq!(node.report().await, Report::Dropped(3));
-    node.await_no_queue().await;
+    let mut bench = Bench::new(Duration::from_millis(300));
+    bench.run("syslog", "", &["one\n", "two\n", "three\n"]).await;
+    assert!(matches!(bench.report().await, Report::Failed(why) if why.contains("No such file")));
+    assert_eq!(bench.report().await, Report::Dropped(3));
+    bench.await_no_queue().await;
 }

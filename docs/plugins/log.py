@@ -1,0 +1,45 @@
+#!/usr/bin/env python3
+"""A log plug-in: `docker run --log-driver prefix --log-opt prefix=WORD` prints each line here, as JSON."""
+import http.server, json, os, socketserver, sys, threading
+
+def varint(data):
+    byte = next(data)
+    return byte if byte < 128 else byte & 127 | varint(data) << 7
+
+def fields(message):  # protobuf: 1 is the stream, 2 the time in nanoseconds, 3 the line
+    data, found = iter(message), {}
+    for key in data:
+        number = varint(data)
+        found[key >> 3] = bytes(next(data) for _ in range(number)) if key & 7 == 2 else number
+    return found
+
+def read(fifo, info):
+    while length := fifo.read(4):
+        entry = fields(fifo.read(int.from_bytes(length, "big")))
+        line = {"tag": info["Config"]["prefix"], "name": info["ContainerName"], "stream": entry[1].decode(),
+                "time": entry[2] / 1e9, "text": entry.get(3, b"").decode(errors="replace")}
+        os.write(1, json.dumps(line).encode() + b"\n")
+    fifo.close()
+
+class Plugin(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        request, answer = json.loads(self.rfile.read(int(self.headers["Content-Length"])) or "{}"), {}
+        if self.path == "/Plugin.Activate":
+            answer = {"Implements": ["LogDriver"]}
+        elif self.path == "/LogDriver.StartLogging" and "prefix" not in request["Info"]["Config"]:
+            answer = {"Err": "the option prefix is missing"}
+        elif self.path == "/LogDriver.StartLogging":
+            threading.Thread(target=read, args=(open(request["File"], "rb"), request["Info"])).start()
+        elif self.path == "/LogDriver.StopLogging":  # `read` ends by itself, when the FIFO is closed
+            os.write(1, json.dumps({"tag": "stopped", "text": request["File"]}).encode() + b"\n")
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(json.dumps(answer).encode())
+
+    def log_message(self, *_): pass
+
+path = sys.argv[1] if sys.argv[1:] else "/run/docker/plugins/prefix.sock"
+os.makedirs(os.path.dirname(path), exist_ok=True)
+if os.path.exists(path):
+    os.remove(path)
+socketserver.ThreadingUnixStreamServer(path, Plugin).serve_forever()
