@@ -13,6 +13,7 @@ pub mod images;
 pub mod jobs;
 pub mod memory;
 pub mod network;
+pub mod plugins;
 pub mod rootless;
 pub mod router;
 pub mod runtime;

@@ -34,7 +34,7 @@ const USAGE: &str = "cargo xtask COMMAND
                    runtime (its tests), oci (the conformance suite), selinux, checkpoint (with criu), systemd;
                    the whole engine with quotas and AppArmor or with SELinux: engine, engine-selinux; or parts of the names of programs or cases
   bench [NAME…]    tables with both sides from one run; names: runtime, engine, rootless, images, build, applications, network, memory,
-                   router, functions, day, jobs, resting (100 000 jobs), services, burst, planner, starts (with --count N, default 10000: containers in a row),
+                   router, functions, day, jobs, resting (100 000 jobs), services, burst, plugins, planner, starts (with --count N, default 10000: containers in a row),
                    switching (or its parts switching-pulls, switching-logs, switching-idle), syslog
   fuzz [TARGET…]   random input for what reads foreign bytes, --seconds N for each target (60)";
 

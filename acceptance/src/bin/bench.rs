@@ -2,8 +2,8 @@
 //! fail for being slow.
 
 use acceptance::bench::{
-    applications, build, burst, day, engine, functions, images, jobs, memory, network, rootless, router,
-    runtime, services, starts, switching, syslog,
+    applications, build, burst, day, engine, functions, images, jobs, memory, network, plugins, rootless,
+    router, runtime, services, starts, switching, syslog,
 };
 use std::process::ExitCode;
 
@@ -29,6 +29,7 @@ const ALL: &[Bench] = &[
     ("starts", many_starts),
     ("switching", switching::run),
     ("syslog", syslog::run),
+    ("plugins", plugins::run),
 ];
 
 /// Parts of benchmarks, which run alone only if they are named.
