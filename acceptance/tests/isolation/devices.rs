@@ -44,7 +44,9 @@ fn one_holder((): &()) {
     let train = task_of(&machine, "train");
     assert_eq!(machine.exec(&train, SHOW), "/dev/gpu0 test.org/gpu=GPU-aa 2");
     let task = &docker.list("tasks").unwrap()[0];
-    assert_eq!(task["AssignedGenericResources"][0]["NamedResourceSpec"]["Value"], "test.org/gpu=GPU-aa");
+    // The stock client sends the kinds in any order.
+    let mut assigned = task["AssignedGenericResources"].as_array().into_iter().flatten();
+    assert!(assigned.any(|one| one["NamedResourceSpec"]["Value"] == "test.org/gpu=GPU-aa"), "{task}");
     assert_eq!(machine.run("", SHOW), "/dev/gpu*");
     assert_eq!(machine.run("--gpus all", SHOW), "/dev/gpu1");
 
