@@ -243,6 +243,6 @@ mod tests {
         assert!(told.contains("driver bridge: colour, parent"), "{told}");
         assert_eq!(ignored("macvlan", &["parent"]), None);
         assert_eq!(ignored("overlay", &["encrypted"]), None);
-        assert!(ignored("weave", &["colour"]).is_some());
+        assert_eq!(ignored("weave", &["colour"]), None, "a plug-in gets all options");
     }
 }
