@@ -15,6 +15,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-panel", &[]),
     ("gantry-plugin", &["model", "linux"]),
     ("gantry-runtime", &["model", "linux"]),
+    ("gantry-injector", &["model", "linux"]),
     ("gantry-network", &["model", "linux", "helper", "plugin"]),
     ("gantry-router", &["model", "helper"]),
     ("gantry-images", &["model", "linux", "database"]),
@@ -57,6 +58,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "panel",
             "migration",
             "plugin",
+            "injector",
         ],
     ),
     // cli needs linux for terminals, doctor and playground, and dockerfile for .dockerignore.

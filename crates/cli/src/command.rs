@@ -10,6 +10,7 @@ pub mod context;
 pub mod deploy;
 pub mod doctor;
 pub mod each;
+pub mod fault;
 pub mod image;
 pub mod inspect;
 pub mod job;
@@ -111,6 +112,9 @@ pub enum Command {
     /// Manage services of the cluster
     #[command(subcommand)]
     Service(service::Service),
+    /// Cause faults on purpose, and see what they do
+    #[command(subcommand)]
+    Fault(fault::Fault),
     /// Manage jobs: work by the clock, after other jobs, or on request
     #[command(subcommand)]
     Job(job::Job),
@@ -223,6 +227,7 @@ impl Command {
             Command::System(command) => command.run(context).await,
             Command::Swarm(command) => command.run(context).await,
             Command::Node(command) => command.run(context).await,
+            Command::Fault(command) => command.run(context).await,
             Command::Job(command) => command.run(context).await,
             Command::Service(command) => command.run(context).await,
             Command::Secret(command) => command.run(context).await,

@@ -5,6 +5,7 @@
 
 mod container;
 mod data;
+mod faults;
 mod front;
 mod host;
 mod mounts;
@@ -18,6 +19,7 @@ pub use mounts::is_nameless_volume;
 use crate::error::Place;
 use crate::model::{Condition, Network, NetworkMode, Project, Restart, Service};
 use gantry_model::digest::Digest;
+use gantry_model::fault::FaultSpec;
 use gantry_model::network::{Ipam, IpamConfig, NetworkSpec};
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{PortConfig, PublishMode, ServiceSpec};
@@ -48,6 +50,8 @@ pub struct Application {
     pub configs: Vec<DataSpec>,
     /// Services by their keys in the file.
     pub services: BTreeMap<String, ServiceSpec>,
+    /// Faults on purpose, which begin when the services run.
+    pub faults: Vec<FaultSpec>,
     /// Settings that have no effect here, each with its key.
     pub ignored: Vec<Remark>,
 }
@@ -261,6 +265,7 @@ pub fn application(project: &Project, facts: &Facts) -> Result<Application, Impo
         let subject = Subject { project, facts, key, service };
         let spec = specification(&subject, &application, &mut notes);
         application.services.insert(key.clone(), spec);
+        application.faults.extend(faults::of(&subject, &mut notes));
     }
     one_port_each(&application.services, &mut notes);
     let remarks = notes.impossible.iter_mut().chain(&mut notes.ignored);

@@ -3,6 +3,7 @@
 use crate::alerts::Alerts;
 use crate::builds::{self, backend::Backend};
 use crate::collection::{self, Collector};
+use crate::faults::Injections;
 use crate::front::acme::Failures;
 use crate::history::History;
 use crate::host::Host;
@@ -87,6 +88,8 @@ pub struct Daemon {
     pub history: History,
     /// What needs attention.
     pub alerts: Alerts,
+    /// The faults on purpose that this node has.
+    pub injections: Injections,
     /// What removes things that nothing uses.
     pub collector: Collector,
     /// Why the trace of jobs can't be written.

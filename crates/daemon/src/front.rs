@@ -3,8 +3,6 @@
 pub mod acme;
 
 use crate::settings::Settings;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use gantry_cluster::FrontDoor;
 use gantry_model::front::{CHALLENGE_HOST_LABEL, CHALLENGE_LABEL};
 use gantry_model::overlay::{MESH_POOL, OverlayState};
@@ -33,10 +31,7 @@ pub fn open(settings: &Settings) -> std::io::Result<Arc<Front>> {
 
 /// Takes over what concerns services.
 pub fn learn(wanted: &mut Wanted, door: FrontDoor) {
-    let text = |data: &DataSpec| {
-        let bytes = STANDARD.decode(&data.data).ok()?;
-        String::from_utf8(bytes).ok()
-    };
+    let text = |data: &DataSpec| String::from_utf8(data.content()?).ok();
     let challenge = |config: &Config| {
         let label = |name: &str| config.spec.labels.get(name).cloned();
         let answer = text(&config.spec)?;

@@ -3,6 +3,7 @@
 
 pub mod body;
 pub mod call;
+pub mod client;
 pub mod error;
 pub mod hijack;
 pub mod progress;

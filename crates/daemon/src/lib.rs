@@ -18,6 +18,7 @@
 //! | [`job_trace`] | the events of jobs, for a file or PostgreSQL | a clock |
 //! | [`panel`] | pages for browsers, and who may see them | clients |
 //! | `front` | what the router of this node has to know | orders of the managers |
+//! | [`faults`] | faults on purpose: the leader's part, and each node's | clocks, the store, the leader |
 //! | [`builds`] | images from Dockerfiles | clients |
 //! | `routes` | one file for each resource of the API | requests |
 //! | [`daemon`] | all parts, as handlers see them | |
@@ -31,6 +32,7 @@ pub mod collection;
 pub mod daemon;
 pub mod drivers;
 mod executor;
+pub mod faults;
 mod front;
 pub mod history;
 pub mod host;
@@ -62,6 +64,11 @@ pub fn resolver(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 /// `gantry forwarder ARGS…`: the process that a daemon without root starts for published ports.
 pub fn forwarder(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
     gantry_network::forwarder::main(args)
+}
+
+/// `gantry injector`: the process that the daemon starts to hold a fault.
+pub fn injector() -> ExitCode {
+    gantry_injector::main()
 }
 
 /// `gantry router ARGS…`: the process that the daemon starts for the front door. It also answers while the daemon is

@@ -8,6 +8,7 @@ mod configs;
 mod connections;
 mod containers;
 mod exec;
+mod faults;
 #[cfg(test)]
 mod fields;
 mod history;
@@ -61,6 +62,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(services::routes())
         .merge(tasks::routes())
         .merge(jobs::routes())
+        .merge(faults::routes())
         .merge(hosts::routes())
         .merge(secrets::routes())
         .merge(configs::routes())

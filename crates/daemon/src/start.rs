@@ -20,6 +20,7 @@ use crate::builds::backend::Backend;
 use crate::collection::{self, Collector};
 use crate::daemon::Daemon;
 use crate::executor::{Description, NodeExecutor, RunLogs};
+use crate::faults;
 use crate::front;
 use crate::history::{self, History};
 use crate::host::Host;
@@ -304,6 +305,7 @@ async fn open(
     migrations.resume();
     let listeners = Arc::default();
     let daemon = Daemon {
+        injections: faults::Injections::new(&settings),
         settings,
         host,
         id,
@@ -456,6 +458,7 @@ async fn serve_until_told(
     tasks.spawn(job_trace::write(Arc::clone(daemon), stop.clone()));
     tasks.spawn(metrics::plugins::serve(Arc::clone(daemon), stop.clone()));
     tasks.spawn(alerts::watch(Arc::clone(daemon), stop.clone()));
+    tasks.spawn(faults::run(Arc::clone(daemon), stop.clone()));
     tasks.spawn(front::acme::keep(Arc::clone(daemon), stop.clone()));
     let router = routes::router(Arc::clone(daemon));
     tasks.spawn(server::memory::give_back(stop.clone()));

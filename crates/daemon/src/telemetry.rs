@@ -5,7 +5,7 @@
 //! versions must fit together, and it has no client with this node's proxies and authorities.
 
 mod containers;
-mod message;
+pub(crate) mod message;
 pub(crate) mod span;
 mod updates;
 

@@ -17,6 +17,7 @@ fn main() -> ExitCode {
         Some("router") => gantry_daemon::router(args.into_iter().skip(2)),
         Some("resolver") => gantry_daemon::resolver(args.into_iter().skip(2)),
         Some("forwarder") => gantry_daemon::forwarder(args.into_iter().skip(2)),
+        Some("injector") => gantry_daemon::injector(),
         Some("keeper") => gantry_daemon::rootless::keeper::main(args.into_iter().skip(2)),
         _ => gantry_cli::main(args),
     }

@@ -11,6 +11,7 @@ pub mod address;
 pub mod link;
 mod message;
 pub mod neighbour;
+pub mod qdisc;
 pub mod route;
 
 pub(crate) use message::family;
@@ -284,6 +285,29 @@ impl Socket {
         match end.flatten() {
             None => Ok(()),
             Some(errno) => Err(Error::Refused { act: message.act, errno }),
+        }
+    }
+
+    /// Sends a message, and waits for no answer.
+    pub(crate) fn tell(&mut self, mut message: Message) -> Result<(), Error> {
+        message.seal(self.next_seq(), 0);
+        self.send(&message.bytes)
+    }
+
+    /// Reads one message that the kernel has sent by itself, without waiting. `read` gets its type and payload. Returns
+    /// whether there was one.
+    pub(crate) fn take_notice(&mut self, read: impl FnOnce(u16, &[u8])) -> Result<bool, Error> {
+        // A notice may hold a whole packet beside its other attributes.
+        self.buffer.resize(2 * ANSWERS, 0);
+        match rustix::net::recv(&self.fd, self.buffer.as_mut_slice(), RecvFlags::DONTWAIT) {
+            Ok((length, _)) if length >= HEADER => {
+                read(u16::from_ne_bytes([self.buffer[4], self.buffer[5]]), &self.buffer[HEADER..length]);
+                Ok(true)
+            }
+            // ENOBUFS: the kernel has dropped some, and more are there.
+            Ok(_) | Err(Errno::NOBUFS | Errno::INTR) => Ok(true),
+            Err(Errno::AGAIN) => Ok(false),
+            Err(errno) => Err(socket_error("recv")(errno)),
         }
     }
 

@@ -198,6 +198,14 @@ impl Transaction {
         self.push(m)
     }
 
+    /// Creates a table that belongs to the socket of the commit (`NFT_TABLE_F_OWNER`, Linux 5.12). Nobody else can
+    /// change it, and the kernel deletes it when the socket is closed.
+    pub fn owned_table(&mut self) -> &mut Self {
+        let mut m = self.message(NEW_TABLE, CREATE, format!("add table {}", self.table));
+        m.attr_str(1, &self.table).attr_be32(2, 2);
+        self.push(m)
+    }
+
     /// Deletes the table with its content. The table must exist; calling [`Self::table`] first ensures that.
     pub fn delete_table(&mut self) -> &mut Self {
         let mut m = self.message(DELETE_TABLE, 0, format!("delete table {}", self.table));

@@ -74,6 +74,11 @@ impl DataSpec {
     pub fn encoded(content: &[u8]) -> String {
         STANDARD.encode(content)
     }
+
+    /// The content; `None` if it is no base64.
+    pub fn content(&self) -> Option<Vec<u8>> {
+        STANDARD.decode(&self.data).ok()
+    }
 }
 
 /// Prints everything except the data, so that no log ever contains a secret.

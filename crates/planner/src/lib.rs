@@ -11,6 +11,7 @@
 //! | [`scale`] | how many tasks a service needs for what is asked of it |
 //! | [`schedule`] | times by the clock |
 //! | [`job`] | the runs of jobs |
+//! | [`fault`] | whom faults on purpose hit, within their budgets; their reports |
 //! | [`lease`], [`clock`] | when a singleton has certainly stopped; what time it is when clocks differ |
 //! | [`silence`] | whether a silent node is dead |
 //! | [`validate`] | checks of what clients send |
@@ -22,6 +23,7 @@ pub mod clock;
 pub mod constraint;
 mod draft;
 pub mod edit;
+pub mod fault;
 pub mod find;
 pub mod ids;
 pub mod index;

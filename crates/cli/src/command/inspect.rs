@@ -63,6 +63,8 @@ pub enum Kind {
     Service,
     /// Service that is a job.
     Job,
+    /// Fault on purpose.
+    Fault,
     /// Task of the cluster.
     Task,
     /// Secret of the cluster.
@@ -104,6 +106,7 @@ pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) ->
         Kind::Node => Call::get(format!("/nodes/{}", segment(name))),
         Kind::Service => Call::get(format!("/services/{}", segment(name))),
         Kind::Job => Call::get(super::job::path(name, "")),
+        Kind::Fault => Call::get(super::fault::path(name, "")),
         Kind::Task => Call::get(format!("/tasks/{}", segment(name))),
         Kind::Secret => Call::get(format!("/secrets/{}", segment(name))),
         Kind::Config => Call::get(format!("/configs/{}", segment(name))),

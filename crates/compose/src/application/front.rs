@@ -9,7 +9,7 @@ use gantry_model::service::ServiceSpec;
 use gantry_model::{function, job};
 use std::collections::BTreeMap;
 
-const KEY: &str = "x-gantry";
+pub(super) const KEY: &str = "x-gantry";
 
 /// The labels that the key stands for.
 pub fn labels(subject: &Subject<'_>, notes: &mut Notes) -> BTreeMap<String, String> {
@@ -39,7 +39,7 @@ pub fn labels(subject: &Subject<'_>, notes: &mut Notes) -> BTreeMap<String, Stri
                 }
             }
             ("schedule" | "singleton", _) => add(job_label(key), key, node),
-            ("job", _) => {}
+            ("job" | "faults", _) => {}
             ("function", _) => add(function::LABEL.to_owned(), key, node),
             _ => add(format!("gantry.http.{key}"), key, node),
         }
@@ -65,7 +65,7 @@ pub fn check(subject: &Subject<'_>, spec: &ServiceSpec, notes: &mut Notes) {
     };
     let has = |key: &str| all_labels(spec).any(|(label, _)| label.strip_prefix("gantry.http.") == Some(key));
     for (key, _) in entries.iter().filter(|(key, _)| has(key.as_ref()) && !has("host")) {
-        let why = "without a host there are only schedule, singleton, job, autoscale and function; the other settings of a job stand below job";
+        let why = "without a host there are only schedule, singleton, job, autoscale, function and faults; the other settings of a job stand below job";
         notes.refuse(subject.path(&format!("{KEY}.{key}")), why);
     }
 }
@@ -104,7 +104,7 @@ fn add(
     }
 }
 
-fn text(node: &Node, separator: &str) -> Option<String> {
+pub(super) fn text(node: &Node, separator: &str) -> Option<String> {
     match &node.value {
         Value::List(all) => {
             Some(all.iter().map(|node| text(node, separator)).collect::<Option<Vec<_>>>()?.join(separator))

@@ -21,9 +21,20 @@ pub fn look(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
     alerts.extend(front(daemon));
     alerts.extend(refused(daemon));
     alerts.extend(job_trace(daemon));
+    alerts.extend(faults(daemon));
     alerts.extend(daemon.engine.containers.list().iter().filter_map(|view| container(view, limits)));
     alerts.retain(|alert| rules.has(&alert.rule));
     alerts
+}
+
+/// Whoever looks for the cause of trouble has to know that it is meant.
+fn faults(daemon: &Daemon) -> impl Iterator<Item = Alert> {
+    daemon.injections.lasting().into_iter().map(|injection| {
+        let (name, victim) = (injection.name, injection.victim.name);
+        let summary = format!("{victim} has the fault {name} on purpose.");
+        let advice = format!("It ends by itself. To end it now: `gantry fault stop {name}`");
+        Alert::new("FaultInjected", Severity::Warning, victim).summary(summary).advice(advice)
+    })
 }
 
 fn job_trace(daemon: &Daemon) -> Option<Alert> {

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The built-in rules.
-const BUILT_IN: [&str; 21] = [
+const BUILT_IN: [&str; 22] = [
     "NoLeader",
     "ManagerLost",
     "NodeDown",
@@ -33,6 +33,7 @@ const BUILT_IN: [&str; 21] = [
     "DiskFilling",
     "DiskFull",
     "CertificateExpires",
+    "FaultInjected",
     "FrontDoorClosed",
     "CertificateRefused",
     REFUSED,

@@ -4,7 +4,7 @@ use super::access::PROTOCOL;
 use super::{Panel, Session};
 use crate::daemon::Daemon;
 use crate::http::websocket::{self, Handshake, Payload};
-use crate::http::{ApiError, Hijack, Reply};
+use crate::http::{ApiError, Hijack, Reply, client};
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use bytes::Bytes;
@@ -12,7 +12,6 @@ use futures_util::{Stream, StreamExt, future, stream};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
 use hyper::upgrade;
 use hyper_util::rt::TokioIo;
 use std::sync::Arc;
@@ -88,14 +87,12 @@ async fn ask(
 ) -> Result<http::Response<Incoming>, ApiError> {
     let stream = connect(daemon, node).await?;
     let failed = |error| ApiError::unavailable(format!("ask node {node}: {error}"));
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    tokio::spawn(connection.with_upgrades());
     let headers = request.headers_mut();
     for own in [header::AUTHORIZATION, header::SEC_WEBSOCKET_PROTOCOL, header::COOKIE] {
         headers.remove(own);
     }
     headers.insert(header::HOST, HeaderValue::from_static("gantry"));
-    sender.send_request(request).await.map_err(failed)
+    client::send(stream, request).await.map_err(failed)
 }
 
 /// Ends a session at another manager, if that answers.

@@ -38,6 +38,12 @@ impl Containers {
         Ok(processes)
     }
 
+    /// The path of a container's cgroup; `None` if this engine has no cgroups.
+    pub fn cgroup(&self, reference: &str) -> Result<Option<String>> {
+        let container = self.directory.find(reference)?;
+        Ok(self.context.config.has_cgroups.then(|| self.cgroup_of(&container)))
+    }
+
     /// The present resource usage of a container. All values are zero if it does not run.
     pub async fn stats(&self, reference: &str) -> Result<Stats> {
         let container = self.directory.find(reference)?;

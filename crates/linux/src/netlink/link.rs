@@ -246,6 +246,8 @@ pub struct Link {
     pub mac: Mac,
     /// Index of its bridge, or 0.
     pub master: u32,
+    /// Index of the link below it, or of the other end of a veth pair, in that link's namespace; 0 if there is none.
+    pub parent: u32,
     /// Whether it is up.
     pub up: bool,
     /// `bridge`, `veth`, `vxlan`, … or empty.
@@ -369,6 +371,7 @@ fn parse(payload: &[u8]) -> Option<Link> {
                     link.mac = Mac(mac);
                 }
             }
+            IFLA_LINK => link.parent = read_u32(value),
             IFLA_MASTER => link.master = read_u32(value),
             IFLA_IFALIAS => link.alias = read_str(value),
             IFLA_LINKINFO => parse_info(value, &mut link),

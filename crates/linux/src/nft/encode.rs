@@ -124,6 +124,14 @@ impl Expr {
             Self::RejectTcp => expression(m, "reject", |m| {
                 m.attr_be32(1, 1);
             }),
+            Self::Queue(number) => expression(m, "queue", |m| {
+                m.attr_be16(1, *number);
+            }),
+            Self::QueueOfIptables(number) => expression(m, "target", |m| {
+                // `struct xt_NFQ_info_v3`: the first queue, their count, flags.
+                let info = [*number, 1, 0, 0].map(u16::to_ne_bytes);
+                m.attr_str(1, "NFQUEUE").attr_be32(2, 3).attr(3, info.as_flattened());
+            }),
             Self::Counter => expression(m, "counter", |_| {}),
             Self::NoTrack => expression(m, "notrack", |_| {}),
             Self::Verdict(verdict) => expression(m, "immediate", |m| {

@@ -191,6 +191,10 @@ pub enum Expr {
     Reject(Unreachable),
     /// Refuses a TCP connection with a reset.
     RejectTcp,
+    /// Hands the packet to a [queue](crate::nfqueue).
+    Queue(u16),
+    /// The same by the target NFQUEUE of iptables, for kernels that have only that.
+    QueueOfIptables(u16),
     /// Counts packets and bytes.
     Counter,
     /// Excludes the packet from connection tracking.
@@ -391,6 +395,13 @@ impl Rule {
     #[must_use]
     pub fn dport(self, port: u16) -> Self {
         self.load_dport(R0).compare(true, port.to_be_bytes().to_vec())
+    }
+
+    /// The packet comes from this port.
+    #[must_use]
+    pub fn sport(self, port: u16) -> Self {
+        self.with(Expr::Payload { transport: true, offset: 0, len: 2, to: R0 })
+            .compare(true, port.to_be_bytes().to_vec())
     }
 
     /// The packet goes to an address of this host.

@@ -5,6 +5,7 @@ use super::report::Report;
 use super::rm::{self, Volumes};
 use super::{Files, grace, images, preview, project, provider, tidy};
 use crate::client::{Call, Query, image_path, segment};
+use crate::command::fault;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::At;
@@ -83,6 +84,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     if !arguments.services.is_empty() {
         return some(&name, project, &arguments, &mut report, context).await;
     }
+    fault::follow_file(&name, &[], is_quiet, context).await?;
     for service in &services {
         context.client.act(Call::delete(format!("/services/{}", segment(service.text("ID"))))).await?;
         report.say(project::key(service), "stopping", false);

@@ -16,8 +16,8 @@ use super::seen::Seen;
 use super::until::Until;
 use super::{Files, models, preview, provider, refusal::refuse, rm, tidy, watch};
 use crate::client::Call;
-use crate::command::parse;
 use crate::command::service::converge;
+use crate::command::{fault, parse};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::At;
@@ -257,6 +257,7 @@ async fn run_project(
     // Only the whole application is something to which one can return. An `up` that was killed has not recorded it.
     if arguments.services.is_empty() && !arguments.no_recreate {
         releases::record(&project.name, &application.services, &origin, context).await?;
+        fault::follow_file(&project.name, &application.faults, arguments.quiet, context).await?;
     }
     if changed { tidy::forget_old_data(&project.name, context).await } else { Ok(()) }
 }

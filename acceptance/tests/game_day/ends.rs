@@ -1,0 +1,173 @@
+//! Nothing is left behind, whoever dies.
+
+use crate::packets::answered;
+use crate::processes::{on_disk, ticker, ticks_ahead, write_time, writes_fast};
+use crate::{Guest, fault, has, inject, noted, report, why_ended};
+use acceptance::cluster::SOON;
+use acceptance::nodes::Nodes;
+use acceptance::suite::Case;
+use acceptance::wait;
+use gantry_linux::netlink::Socket;
+use gantry_linux::nft;
+use gantry_model::fault::FaultState;
+use rustix::process::{Pid, Signal, kill_process};
+use std::time::Duration;
+
+pub const CASES: &[Case<Nodes>] = &[
+    ("nothing is left when the daemon is killed", daemon),
+    ("nothing is left when injectors are killed, also with their daemon", injectors),
+    ("nothing is left when the fault's config is removed", config),
+    ("without managers the stop button works, and faults end by themselves", managers),
+];
+
+/// Victims on the third node, with one fault of each mechanism.
+struct Victims {
+    neighbour: Guest,
+    cut_off: Guest,
+    ticker: Guest,
+    paused: Guest,
+    _folder: tempfile::TempDir,
+}
+
+const NAMES: [&str; 4] = ["cut", "disk", "clock", "pause"];
+
+impl Victims {
+    fn new(nodes: &Nodes) -> Self {
+        let (_folder, flags) = on_disk();
+        let (neighbour, cut_off) =
+            (Guest::run(nodes, 3, "neighbour", ""), Guest::run(nodes, 3, "victim", &flags));
+        let this = Self {
+            neighbour,
+            cut_off,
+            ticker: ticker(nodes, 3, "ticker"),
+            paused: Guest::run(nodes, 3, "paused", ""),
+            _folder,
+        };
+        let flags = ["victim --cut", "victim --disk-rate 512k", "ticker --clock 3h", "paused --pause"];
+        for (name, flags) in NAMES.into_iter().zip(flags) {
+            inject(nodes, name, 1, &format!("--target container={flags}"));
+        }
+        ticks_ahead(&this.ticker, 3);
+        assert!(this.is_paused() && has_rules(&this.cut_off) && this.has_disk_limit());
+        this
+    }
+
+    fn is_paused(&self) -> bool {
+        std::fs::read_to_string(format!("/proc/{}/status", self.paused.pid))
+            .expect("its state")
+            .contains("tracing stop")
+    }
+
+    fn has_disk_limit(&self) -> bool {
+        let found = gantry_linux::cgroup::Hierarchies::detect().expect("cgroups");
+        let cgroup = gantry_linux::cgroup::Cgroup::of_process(&found, self.cut_off.pid.cast_signed())
+            .expect("its cgroup");
+        let files = cgroup.folders().iter().flat_map(|folder| {
+            ["blkio.throttle.write_bps_device", "io.max"].map(|name| folder.path.join(name))
+        });
+        files.filter_map(|file| std::fs::read_to_string(file).ok()).any(|text| text.contains("524288"))
+    }
+
+    /// What the kernel takes back when an injector dies.
+    fn run_and_talk(&self) {
+        wait::until("they run and talk", SOON, || {
+            wait::that(!self.is_paused() && !has_rules(&self.cut_off), "not yet")
+        });
+    }
+
+    /// This needs no daemon.
+    fn are_free(&self) {
+        self.run_and_talk();
+        ticks_ahead(&self.ticker, 0);
+        wait::until("the disk has no limit", SOON, || wait::that(!self.has_disk_limit(), "it has"));
+    }
+}
+
+fn has_rules(guest: &Guest) -> bool {
+    let chains = guest.inside(|| nft::base_chains(&mut Socket::netfilter()?)).expect("its chains");
+    chains.iter().any(|chain| chain.table.starts_with("gantry-fault"))
+}
+
+/// The injectors of the third node's daemon.
+fn injector_pids(nodes: &Nodes) -> Vec<Pid> {
+    let socket = nodes.docker(3).socket().display().to_string();
+    let read =
+        |pid: &str, name: &str| std::fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
+    let is_own = |pid: &String| {
+        let status = read(pid, "status");
+        let parent = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap_or_default();
+        read(pid, "cmdline") == "gantry\0injector\0" && read(parent.trim(), "cmdline").contains(&socket)
+    };
+    let all = std::fs::read_dir("/proc")
+        .expect("processes")
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok());
+    all.filter(is_own).filter_map(|pid| Pid::from_raw(pid.parse().ok()?)).collect()
+}
+
+fn daemon(nodes: &Nodes) {
+    let victims = Victims::new(nodes);
+    assert!(
+        answered(&victims.neighbour, &victims.cut_off) == 0
+            && write_time(&victims.cut_off) > Duration::from_secs(3)
+    );
+    nodes.kill_daemon(3);
+    victims.are_free();
+    wait::until("the others store the stop", SOON, || {
+        wait::that(nodes.gantry(1, &["fault", "stop", "--all"]).err.contains("node3"), "no")
+    });
+    nodes.start_daemon(3);
+    has(&noted(nodes, "cut", 1, why_ended)[0], &["the daemon died"]);
+    wait::until("packets pass", SOON, || {
+        wait::that(answered(&victims.neighbour, &victims.cut_off) == 50, "not all")
+    });
+    writes_fast(&victims.cut_off);
+}
+
+fn injectors(nodes: &Nodes) {
+    let victims = Victims::new(nodes);
+    let signal =
+        |pids: &[Pid], signal| pids.iter().for_each(|pid| kill_process(*pid, signal).expect("the injector"));
+    let pids = injector_pids(nodes);
+    assert_eq!(pids.len(), 4);
+    signal(&pids, Signal::KILL);
+    victims.are_free();
+    NAMES.iter().for_each(|name| assert_eq!(noted(nodes, name, 1, why_ended), ["its injector was killed"]));
+
+    inject(nodes, "clock2", 1, "--target container=ticker --clock 7h");
+    inject(nodes, "disk2", 1, "--target container=victim --disk-rate 512k");
+    let pids = injector_pids(nodes);
+    signal(&pids, Signal::STOP);
+    nodes.kill_daemon(3);
+    signal(&pids, Signal::KILL);
+    assert!(victims.has_disk_limit());
+    wait::until("the others store the stop", SOON, || {
+        wait::that(nodes.gantry(1, &["fault", "stop", "--all"]).err.contains("node3"), "no")
+    });
+    nodes.start_daemon(3);
+    victims.are_free();
+}
+
+fn config(nodes: &Nodes) {
+    let victims = Victims::new(nodes);
+    NAMES.iter().for_each(|name| drop(nodes.docker(1).ok(&format!("config rm gantry.fault.{name}"))));
+    victims.are_free();
+    assert_eq!(fault(nodes, "ls -q"), "");
+}
+
+fn managers(nodes: &Nodes) {
+    let victims = Victims::new(nodes);
+    nodes.kill_daemon(1);
+    nodes.kill_daemon(2);
+    let stopped = nodes.gantry(3, &["fault", "stop", "pause"]);
+    assert!(stopped.code == 0 && !victims.is_paused(), "{}", stopped.err);
+    has(&stopped.err, &["can't store the stop"]);
+    victims.are_free();
+    nodes.start_daemon(1);
+    nodes.start_daemon(2);
+    wait::until("the cluster learns of the stop", SOON, || {
+        wait::that(report(nodes, 1, "pause")?.fault.state == FaultState::Stopped, "not yet")
+    });
+    assert_eq!(noted(nodes, "pause", 1, why_ended), ["the fault was stopped"]);
+    assert_eq!(noted(nodes, "cut", 1, why_ended), ["the managers do not answer"]);
+}

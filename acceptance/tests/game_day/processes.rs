@@ -1,0 +1,157 @@
+//! Faults of disks, processors, memory, clocks and processes.
+
+use crate::{Guest, during, fault, has, inject, noted, victim, why_ended, why_not};
+use acceptance::cluster::SOON;
+use acceptance::nodes::{IMAGE, Nodes, client_of};
+use acceptance::suite::Case;
+use acceptance::wait;
+use jiff::Timestamp;
+use std::time::{Duration, Instant};
+
+pub const CASES: &[Case<Nodes>] = &[
+    ("a disk is full for one container, and not for its neighbour on the same volume", full_disk),
+    ("a disk is slow for one container", slow_disk),
+    ("pressure takes processors and memory within the container's limits", pressure),
+    ("the clock of one container is off, also for its new processes", clock),
+    ("a paused container answers nobody, and can be killed", pause),
+    ("a killed container is restarted by its policy, once in each round", kill),
+];
+
+fn full_disk(nodes: &Nodes) {
+    let [neighbour, victim] =
+        ["neighbour", "victim"].map(|name| Guest::run(nodes, 1, name, "-v store:/store"));
+    victim.sh("echo old > /store/file");
+    during(nodes, "--disk-full /store", || {
+        for script in [
+            "echo more >> /store/file",
+            "busybox cp /bin/busybox /store/copy",
+            "busybox fallocate -l 1000000 /store/room",
+        ] {
+            has(&victim.sh(script), &["No space left"]);
+        }
+        let overwrites = "echo new 1<> /store/file; echo elsewhere > /tmp/file; cat /store/file /tmp/file";
+        assert_eq!(victim.sh(overwrites), "new\nelsewhere");
+        assert_eq!(victim.sh("busybox stat -f -c %a /store"), "0");
+        assert_eq!(neighbour.sh("echo more >> /store/file; cat /store/file"), "new\nmore");
+    });
+    assert_eq!(victim.sh("echo again >> /store/file; cat /store/file"), "new\nmore\nagain");
+    fault(nodes, "create nowhere --target container=victim --disk-full /missing --for 1m");
+    has(&noted(nodes, "nowhere", 1, why_not)[0], &["/missing", "No such file"]);
+}
+
+/// How long it takes to write two megabytes past the cache.
+pub fn write_time(guest: &Guest) -> Duration {
+    let begin = Instant::now();
+    has(
+        &guest.sh("busybox dd if=/dev/zero of=/store/file bs=64k count=32 oflag=direct"),
+        &["32+0 records out"],
+    );
+    begin.elapsed()
+}
+
+/// A folder on a real disk, as flags of `run`. The nodes may have their data in memory.
+pub fn on_disk() -> (tempfile::TempDir, String) {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let flags = format!("-v {}:/store", folder.path().display());
+    (folder, flags)
+}
+
+/// Waits until writing is not slowed down. Two megabytes at 512k take four seconds.
+pub fn writes_fast(guest: &Guest) {
+    wait::until("the disk is fast", SOON, || {
+        wait::that(write_time(guest) < Duration::from_secs(3), "it is slow")
+    });
+}
+
+fn slow_disk(nodes: &Nodes) {
+    let (_folder, flags) = on_disk();
+    let [neighbour, victim] = ["neighbour", "victim"].map(|name| Guest::run(nodes, 1, name, &flags));
+    for flags in ["--disk-rate 512k", "--disk-iops 6"] {
+        during(nodes, flags, || {
+            assert!(write_time(&victim) > Duration::from_secs(3), "{flags}");
+            writes_fast(&neighbour);
+        });
+    }
+    writes_fast(&victim);
+}
+
+fn pressure(nodes: &Nodes) {
+    let guest = Guest::run(nodes, 1, "victim", "--cpus 0.3 --memory 128m");
+    let stats = || guest.docker.get("containers/victim/stats?stream=0&one-shot=1").expect("statistics");
+    let reaches = |what: &str, path: &str, holds: &dyn Fn(u64) -> bool| {
+        wait::until(what, SOON, || {
+            let value = stats().pointer(path).and_then(serde_json::Value::as_u64).expect(path);
+            wait::that(holds(value), value.to_string())
+        });
+    };
+    during(nodes, "--cpu 2", || {
+        reaches("it is throttled", "/cpu_stats/throttling_data/throttled_periods", &|count| count > 5)
+    });
+    during(nodes, "--memory 75%", || {
+        reaches("memory is taken", "/memory_stats/usage", &|bytes| (92..110).contains(&(bytes >> 20)))
+    });
+    reaches("memory is free", "/memory_stats/usage", &|bytes| bytes < 30 << 20);
+    inject(nodes, "greedy", 1, "--target container=victim --memory 1g");
+    has(&noted(nodes, "greedy", 1, why_ended)[0], &["killed"]);
+    assert_eq!(guest.sh("echo alive"), "alive");
+}
+
+/// How far ahead a time is that a container has printed, in hours.
+fn hours_ahead(seconds: &str) -> i64 {
+    let seconds: i64 = seconds.trim().parse().unwrap_or_else(|_| panic!("{seconds:?} is no time"));
+    ((seconds - Timestamp::now().as_second()) as f64 / 3600.0).round() as i64
+}
+
+/// A container whose first process writes the time again and again, and starts programs that do.
+pub fn ticker(nodes: &Nodes, node: usize, name: &str) -> Guest {
+    let script = r#"BEGIN { while (1) { print systime() > "/tmp/new"; close("/tmp/new"); system("busybox date +%s >> /tmp/new; busybox mv /tmp/new /tmp/now; busybox usleep 20000") } }"#;
+    nodes.docker(node).ok_args(&["run", "-d", "--name", name, IMAGE, "busybox", "awk", script]);
+    Guest::find(nodes, node, name)
+}
+
+/// Waits until both times of a ticker are so many hours ahead. It needs no daemon.
+pub fn ticks_ahead(guest: &Guest, hours: i64) {
+    wait::until(&format!("the clock is {hours} hours ahead"), SOON, || {
+        let text = std::fs::read_to_string(format!("/proc/{}/root/tmp/now", guest.pid))
+            .map_err(|error| error.to_string())?;
+        wait::that(text.lines().map(hours_ahead).eq([hours; 2]), text.clone())
+    });
+}
+
+fn clock(nodes: &Nodes) {
+    let [neighbour, victim] = ["neighbour", "victim"].map(|name| ticker(nodes, 1, name));
+    for hours in [5, -48] {
+        during(nodes, &format!("--clock {hours}h"), || {
+            ticks_ahead(&victim, hours);
+            ticks_ahead(&neighbour, 0);
+            assert_eq!(hours_ahead(&victim.sh("busybox date +%s")), hours);
+        });
+        ticks_ahead(&victim, 0);
+    }
+}
+
+fn pause(nodes: &Nodes) {
+    let [neighbour, victim] = ["neighbour", "victim"].map(|name| Guest::run(nodes, 1, name, ""));
+    let script = format!("busybox timeout 1 /sample-server get http://{}/", victim.ip());
+    assert!(!during(nodes, "--pause", || neighbour.sh(&script)).contains("host="));
+    has(
+        &client_of(neighbour.pid.into(), &["sample-server", "get", &format!("http://{}/", victim.ip())]).out,
+        &["host="],
+    );
+    inject(nodes, "held", 1, "--target container=victim --pause");
+    victim.docker.ok("kill victim");
+    assert_eq!(noted(nodes, "held", 1, why_ended), ["the container has ended"]);
+}
+
+fn kill(nodes: &Nodes) {
+    let guest = Guest::run(nodes, 2, "victim", "--restart always");
+    let played = nodes.gantry(
+        1,
+        &"fault create crash --wait --target container=victim --kill KILL --every 3s --duration 6s"
+            .split(' ')
+            .collect::<Vec<_>>(),
+    );
+    assert_eq!(played.code, 0, "{}{}", played.out, played.err);
+    assert_eq!(noted(nodes, "crash", 2, victim), ["victim"; 2]);
+    assert_eq!(guest.docker.ok("inspect -f {{.RestartCount}} victim"), "2");
+}

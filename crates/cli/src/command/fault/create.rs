@@ -1,0 +1,88 @@
+//! `gantry fault create`
+
+use super::{FAULTS, game_day};
+use crate::client::{Call, Query};
+use crate::command::compose::project::ensure_cluster;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::table;
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use gantry_model::fault::{FaultSpec, KEYS, Settings};
+
+/// Arguments.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  gantry fault create slow-db --target service=db --latency 600ms --jitter 50ms --for 10s --every 1m --duration 1h"
+)]
+pub struct Arguments {
+    /// Its name
+    name: String,
+    /// Set a label on the fault
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    label: Vec<String>,
+    /// Remove a fault of this name that is over, with its record
+    #[arg(long)]
+    replace: bool,
+    /// Show what it does until it is over, and give its report; Ctrl-C stops it
+    #[arg(short, long)]
+    wait: bool,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+/// A flag for each setting.
+#[derive(Debug)]
+struct Flags(Settings);
+
+impl Args for Flags {
+    fn augment_args(command: Command) -> Command {
+        command.args(KEYS.iter().map(|key| {
+            let flag = Arg::new(key.name)
+                .long(key.name)
+                .help(key.help)
+                .help_heading(key.group)
+                .action(ArgAction::Append);
+            match key.form {
+                "" => flag.num_args(0).default_missing_value("true"),
+                form => flag.value_name(form).allow_hyphen_values(key.name == "clock"),
+            }
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for Flags {
+    fn from_arg_matches(matches: &ArgMatches) -> std::result::Result<Self, clap::Error> {
+        let given =
+            |name: &str| Some((name.to_owned(), matches.get_many::<String>(name)?.cloned().collect()));
+        Ok(Self(Settings(KEYS.iter().filter_map(|key| given(key.name)).collect())))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> std::result::Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|new| *self = new)
+    }
+}
+
+/// Creates a fault.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let label = |text: &String| {
+        text.split_once('=').map_or((text.clone(), String::new()), |(key, value)| (key.into(), value.into()))
+    };
+    let spec = FaultSpec {
+        name: arguments.name,
+        labels: arguments.label.iter().map(label).collect(),
+        settings: arguments.flags.0,
+    };
+    spec.policy().map_err(|error| Error::invalid(format!("invalid fault {}: {error}", spec.name)))?;
+    ensure_cluster(context).await?;
+    let query = Query::new().flag("replace", arguments.replace);
+    if arguments.wait {
+        return game_day::play(&[spec], query, None, context).await;
+    }
+    context.client.act(Call::post(FAULTS).query(query).json(&spec)).await?;
+    table::line(&spec.name);
+    Ok(())
+}

@@ -1,0 +1,151 @@
+//! `gantry fault run`: a game day. The managers play the faults, so these end by themselves if this process is killed.
+
+use super::{FAULTS, control, path, report};
+use crate::client::{Call, Query};
+use crate::command::compose::project::ensure_cluster;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::terminal::interrupted;
+use clap::Args;
+use gantry_model::fault::{Entry, FaultSpec, Happening, Report, Settings};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// How often the record is read.
+const STEP: Duration = Duration::from_secs(1);
+/// How long the last requests of probes may take. A leader that has died never says that they are counted.
+const CLOSING: Duration = Duration::from_secs(35);
+/// A fault may cut off the manager that this client talks to. It has to be back so long after the last end.
+const ABSENCE: Duration = Duration::from_secs(60);
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Only check the file against the cluster
+    #[arg(long)]
+    check: bool,
+    /// Format the report: 'json' or a Go template
+    #[arg(short, long)]
+    format: Option<String>,
+    /// A YAML file with `faults`, a map of names to the settings of `gantry fault create`
+    file: PathBuf,
+}
+
+/// The file.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct GameDay {
+    /// What stands before the name of each fault; the file's name if there is none.
+    name: Option<String>,
+    /// Settings of all faults that do not have their own.
+    #[serde(default)]
+    defaults: Settings,
+    faults: BTreeMap<String, Settings>,
+}
+
+/// Plays a file. Fails if an expectation was not met.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let faults = read(&arguments.file)?;
+    ensure_cluster(context).await?;
+    let query = Query::new().flag("replace", true);
+    // Nothing begins unless all can.
+    for spec in &faults {
+        context.client.act(Call::post(FAULTS).query(query.clone().flag("check", true)).json(spec)).await?;
+    }
+    if arguments.check { Ok(()) } else { play(&faults, query, arguments.format.as_deref(), context).await }
+}
+
+fn read(file: &Path) -> Result<Vec<FaultSpec>> {
+    let text = std::fs::read_to_string(file).map_err(Error::io(format!("read {}", file.display())))?;
+    let wrong = |why: String| Error::invalid(format!("{}: {why}", file.display()));
+    let day: GameDay = serde_saphyr::from_str(&text).map_err(|error| wrong(error.to_string()))?;
+    if day.faults.is_empty() {
+        return Err(wrong("it has no fault".to_owned()));
+    }
+    let prefix =
+        day.name.unwrap_or_else(|| file.file_stem().unwrap_or_default().to_string_lossy().into_owned());
+    let spec = |(name, own): (String, Settings)| {
+        let settings = Settings(day.defaults.0.clone().into_iter().chain(own.0).collect());
+        let spec = FaultSpec { name: format!("{prefix}.{name}"), settings, ..FaultSpec::default() };
+        spec.policy()
+            .map(|policy| (policy.schedule.after, spec))
+            .map_err(|error| wrong(format!("faults.{name}.{error}")))
+    };
+    let mut faults = day.faults.into_iter().map(spec).collect::<Result<Vec<_>>>()?;
+    faults.sort_by_key(|(after, _)| *after);
+    Ok(faults.into_iter().map(|(_, spec)| spec).collect())
+}
+
+/// Creates faults, shows what they do, and gives their reports. An interruption or an error stops them.
+pub async fn play(faults: &[FaultSpec], query: Query, format: Option<&str>, context: &Context) -> Result<()> {
+    let mut made = Vec::new();
+    let work = async {
+        for spec in faults {
+            // An interruption may come while the answer is on its way.
+            made.push(spec.name.clone());
+            let created = context.client.act(Call::post(FAULTS).query(query.clone()).json(spec)).await;
+            created.inspect_err(|_| drop(made.pop()))?;
+        }
+        follow(faults, context).await
+    };
+    let outcome = tokio::select! {
+        error = interrupted() => Err(error),
+        reports = work => reports,
+    };
+    let Err(error) = outcome else {
+        eprintln!();
+        return report::finish(&outcome?, format, |_| Vec::new());
+    };
+    for name in &made {
+        match control::ask(Call::post(path(name, "/stop")), context).await {
+            Ok(_) => {
+                eprintln!("The fault {name} is stopped. `gantry fault report {name}` tells what it did.")
+            }
+            Err(error) => eprintln!("stop the fault {name}: {}", error.sentence()),
+        }
+    }
+    Err(error)
+}
+
+/// Shows the records as they grow, until they are whole.
+async fn follow(faults: &[FaultSpec], context: &Context) -> Result<Vec<Report>> {
+    let names: Vec<String> = faults.iter().map(|spec| spec.name.clone()).collect();
+    let longest =
+        faults.iter().filter_map(|spec| spec.policy().ok()).map(|policy| policy.schedule.whole()).max();
+    let give_up = Instant::now() + longest.unwrap_or_default() + ABSENCE;
+    let (mut shown, mut over_since) = (Vec::<(String, Entry)>::new(), None);
+    loop {
+        match report::fetch(&names, context).await {
+            Ok(reports) => {
+                show(&reports, &mut shown);
+                let is_whole = |report: &Report| {
+                    report.warnings.is_empty()
+                        && report.entries.iter().any(|entry| entry.what == Happening::Closed)
+                };
+                if reports.iter().all(|report| report.fault.state.is_over())
+                    && (reports.iter().all(is_whole)
+                        || over_since.get_or_insert_with(Instant::now).elapsed() > CLOSING)
+                {
+                    return Ok(reports);
+                }
+            }
+            Err(error) if error.is_not_found() || Instant::now() > give_up => return Err(error),
+            Err(_) => {}
+        }
+        tokio::time::sleep(STEP).await;
+    }
+}
+
+fn show(reports: &[Report], shown: &mut Vec<(String, Entry)>) {
+    let all = reports.iter().flat_map(|report| {
+        report.entries.iter().map(|entry| (report.fault.spec.name.clone(), entry.clone()))
+    });
+    let mut new: Vec<(String, Entry)> = all.filter(|one| !shown.contains(one)).collect();
+    new.sort_by_key(|(_, entry)| entry.time);
+    for (name, line) in new.iter().filter_map(|(name, entry)| Some((name, report::line(entry)?))) {
+        eprintln!("{}  {name}  {}", line[0], line[2]);
+    }
+    shown.append(&mut new);
+}

@@ -1,0 +1,137 @@
+//! `gantry fault ls` and `gantry fault ps`
+
+use super::{FAULTS, warn};
+use crate::client::{Call, Query};
+use crate::context::Context;
+use crate::error::Result;
+use crate::table::{self, List, Shape};
+use crate::units;
+use clap::Args;
+use gantry_model::duration;
+use gantry_model::fault::{Fault, Injection, Policy, Schedule, Settings};
+use jiff::Timestamp;
+use serde::Deserialize;
+use std::time::Duration;
+
+/// Arguments of `ls`.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Filter by name, label or state (waiting, running, recovering, done, stopped)
+    #[arg(short, long)]
+    filter: Vec<String>,
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long)]
+    format: Option<String>,
+    /// Only display names
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+/// Arguments of `ps`.
+#[derive(Debug, Args)]
+pub struct Injections {
+    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+    #[arg(long)]
+    format: Option<String>,
+    /// Only display the names of the victims
+    #[arg(short, long)]
+    quiet: bool,
+    /// Only these faults
+    #[arg(value_name = "FAULT")]
+    names: Vec<String>,
+}
+
+/// Lists faults.
+pub async fn faults(arguments: Arguments, context: &Context) -> Result<()> {
+    let faults: Vec<Fault> =
+        context.client.json(Call::get(FAULTS).query(Query::new().filters(&arguments.filter)?)).await?;
+    let columns = [
+        ("NAME", "Name"),
+        ("EFFECT", "Effect"),
+        ("TARGET", "Target"),
+        ("WHEN", "When"),
+        ("STATE", "State"),
+        ("END", "End"),
+    ];
+    let mut list = List::new(&columns, "Name").with_fields(&[("ID", "ID"), ("LABELS", "Labels")]);
+    for Fault { id, spec, ends_at, state, .. } in faults {
+        list.push([
+            ("ID", id.to_string()),
+            ("Labels", table::labels(&spec.labels)),
+            ("Effect", effect(&spec.settings)),
+            ("Target", target(&spec.settings)),
+            ("When", spec.policy().map(|policy| when(&policy.schedule)).unwrap_or_default()),
+            ("State", state.to_string()),
+            ("End", end(ends_at)),
+            ("Name", spec.name),
+        ]);
+    }
+    list.print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Lasting {
+    injections: Vec<Injection>,
+    warnings: Vec<String>,
+}
+
+/// Lists injections.
+pub async fn injections(arguments: Injections, context: &Context) -> Result<()> {
+    let Lasting { mut injections, warnings } = context.client.get("/gantry/injections").await?;
+    warn(&warnings);
+    injections.retain(|one| arguments.names.is_empty() || arguments.names.contains(&one.name));
+    injections
+        .sort_by(|a, b| a.name.cmp(&b.name).then_with(|| units::natural(&a.victim.name, &b.victim.name)));
+    let columns = [
+        ("FAULT", "Fault"),
+        ("VICTIM", "Victim"),
+        ("NODE", "Node"),
+        ("EFFECT", "Effect"),
+        ("ROUND", "Round"),
+        ("END", "End"),
+    ];
+    let mut list = List::new(&columns, "Victim");
+    for Injection { name, settings, round, victim, ends_at, node, .. } in injections {
+        let (effect, round, end) = (effect(&settings), round.to_string(), end(ends_at));
+        list.push([
+            ("Fault", name),
+            ("Victim", victim.name),
+            ("Node", node),
+            ("Effect", effect),
+            ("Round", round),
+            ("End", end),
+        ]);
+    }
+    list.print(&Shape { format: arguments.format.as_deref(), quiet: arguments.quiet })
+}
+
+/// What a fault does.
+pub fn effect(settings: &Settings) -> String {
+    Policy::of(settings).map(|policy| policy.effect.to_string()).unwrap_or_default()
+}
+
+/// Whom it hits, and on which path.
+pub fn target(settings: &Settings) -> String {
+    let terms = |key: &str| settings.0.get(key).map(|terms| terms.join(","));
+    [terms("target"), terms("peer")].into_iter().flatten().collect::<Vec<_>>().join(" ↔ ")
+}
+
+/// Its rounds.
+pub fn when(schedule: &Schedule) -> String {
+    let [length, every, duration] =
+        [schedule.length, schedule.every, schedule.duration].map(duration::format);
+    if schedule.every >= schedule.duration {
+        length
+    } else {
+        format!("{length} every {every}, for {duration}")
+    }
+}
+
+fn end(time: Timestamp) -> String {
+    let now = Timestamp::now();
+    match u64::try_from(time.as_second() - now.as_second()) {
+        Ok(seconds) if time > now => format!("in {}", duration::format(Duration::from_secs(seconds))),
+        _ => units::ago(now, Some(time)),
+    }
+}

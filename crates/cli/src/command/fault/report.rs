@@ -1,0 +1,127 @@
+//! `gantry fault report`
+
+use super::{list, path, warn};
+use crate::command::inspect;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::table;
+use clap::Args;
+use gantry_model::duration;
+use gantry_model::fault::{Entry, Happening, Report, Tally};
+use std::time::Duration;
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Format output: 'json' or a Go template
+    #[arg(short, long)]
+    format: Option<String>,
+    /// Names or ids
+    #[arg(value_name = "FAULT", required = true)]
+    names: Vec<String>,
+}
+
+/// Prints reports. Fails if an expectation was not met.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let reports = fetch(&arguments.names, context).await?;
+    finish(&reports, arguments.format.as_deref(), |report| report.entries.iter().filter_map(line).collect())
+}
+
+/// The reports of faults.
+pub async fn fetch(names: &[String], context: &Context) -> Result<Vec<Report>> {
+    futures_util::future::try_join_all(names.iter().map(|name| context.client.get(path(name, "/report"))))
+        .await
+}
+
+/// Prints reports with the lines of their records, and fails if an expectation was not met.
+pub fn finish(
+    reports: &[Report],
+    format: Option<&str>,
+    lines: impl Fn(&Report) -> Vec<Vec<String>>,
+) -> Result<()> {
+    reports.iter().for_each(|report| warn(&report.warnings));
+    if format.is_some() {
+        let values: Vec<_> = reports.iter().filter_map(|report| serde_json::to_value(report).ok()).collect();
+        inspect::print(&values, &[], format)?;
+    } else {
+        let texts: Vec<String> = reports.iter().map(|report| text(report, &lines(report))).collect();
+        table::out(&texts.join("\n"));
+    }
+    Error::exit(i64::from(reports.iter().any(|report| !report.unmet.is_empty())))
+}
+
+fn text(report: &Report, lines: &[Vec<String>]) -> String {
+    let (spec, state) = (&report.fault.spec, report.fault.state);
+    let when = spec.policy().map(|policy| list::when(&policy.schedule)).unwrap_or_default();
+    let head = format!(
+        "{}: {} on {}, {when}: {state}\n",
+        spec.name,
+        list::effect(&spec.settings),
+        list::target(&spec.settings)
+    );
+    let verdict = match report.unmet.as_slice() {
+        [] if state.is_over() => "PASSED\n".to_owned(),
+        unmet => unmet.iter().map(|why| format!("FAILED: {why}\n")).collect(),
+    };
+    let requests = report.requests.iter().flat_map(|row| {
+        let phases = [("in rounds", &row.in_rounds), ("otherwise", &row.otherwise)];
+        phases
+            .into_iter()
+            .filter(|(_, tally)| tally.count > 0)
+            .map(|(when, tally)| requests(&row.subject, when, tally))
+    });
+    let health = report.health.iter().map(|row| {
+        let counts = [row.desired, row.lowest, row.last].map(|count| count.to_string());
+        [&[row.subject.clone()], &counts[..], &[seconds(row.seconds_short.round())]].concat()
+    });
+    let parts = [
+        head,
+        titled(&["TIME", "NODE", "WHAT"], lines.iter().cloned()),
+        titled(&["REQUESTS TO", "WHEN", "COUNT", "FAILED", "MEAN", "SLOWEST"], requests),
+        titled(&["HEALTH OF", "DESIRED", "LOWEST", "LAST", "SHORT FOR"], health),
+        verdict,
+    ];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+}
+
+/// A table; nothing if it has no row.
+fn titled(titles: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let all: Vec<Vec<String>> =
+        [titles.iter().map(ToString::to_string).collect()].into_iter().chain(rows).collect();
+    if all.len() > 1 { table::align(&all) } else { String::new() }
+}
+
+fn requests(subject: &str, when: &str, tally: &Tally) -> Vec<String> {
+    vec![
+        subject.to_owned(),
+        when.to_owned(),
+        tally.count.to_string(),
+        format!("{} ({})", tally.failed, tally.failed_percent()),
+        seconds(tally.seconds / tally.count as f64),
+        if tally.slowest > 0.0 { seconds(tally.slowest) } else { "-".to_owned() },
+    ]
+}
+
+/// To a tenth of a millisecond, or to a millisecond from a second on.
+fn seconds(seconds: f64) -> String {
+    let step = if seconds < 1.0 { 100 } else { 1000 };
+    duration::format(Duration::from_micros(
+        ((seconds * 1e6 / step as f64).round() as u64).saturating_mul(step),
+    ))
+}
+
+/// Time, node and sentence of an entry that people want to read.
+pub fn line(entry: &Entry) -> Option<Vec<String>> {
+    let sentence = match &entry.what {
+        Happening::Began { round, victim, detail } => format!("round {round}: {victim} gets {detail}"),
+        Happening::Ended { victim, detail } => format!("{victim} is released: {detail}"),
+        Happening::Failed { victim, detail } => format!("the fault fails on {victim}: {detail}"),
+        Happening::HeldBack { round, detail } => format!("round {round} is held back: {detail}"),
+        Happening::Stopped => "the fault is stopped".to_owned(),
+        Happening::Health { subject, healthy, desired } => {
+            format!("{subject}: {healthy} of {desired} healthy")
+        }
+        Happening::Closed | Happening::Requests { .. } => return None,
+    };
+    Some(vec![format!("{:.1}", entry.time), entry.node.clone(), sentence])
+}

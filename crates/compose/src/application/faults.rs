@@ -1,0 +1,60 @@
+//! `x-gantry.faults` of a service: faults on purpose, by name. Their target is this service, and `service=` means one of the file.
+
+use super::front::{KEY, text};
+use super::{Notes, Subject, service_name, shortened};
+use crate::tree::{Node, Value};
+use gantry_model::fault::{APPLICATION_LABEL, FaultSpec, InvalidFault, LONGEST_NAME, Settings};
+
+/// The faults of a service.
+pub fn of(subject: &Subject<'_>, notes: &mut Notes) -> Vec<FaultSpec> {
+    let Some(Value::Map(own)) = subject.service.extensions.0.get(KEY).map(|node| &node.value) else {
+        return Vec::new();
+    };
+    let path = subject.path(&format!("{KEY}.faults"));
+    let faults = match own.iter().find(|(key, _)| key.as_ref() == "faults").map(|(_, node)| &node.value) {
+        None | Some(Value::Null) => return Vec::new(),
+        Some(Value::Map(faults)) => faults,
+        Some(_) => {
+            notes.refuse(
+                path,
+                "it must be a map of names to settings, such as {slow: {latency: 600ms, for: 10s}}",
+            );
+            return Vec::new();
+        }
+    };
+    let read = faults.iter().map(|(name, node)| {
+        fault(subject, name, node)
+            .map_err(|InvalidFault { key, why }| notes.refuse(format!("{path}.{name}.{key}"), why))
+    });
+    read.flatten().collect()
+}
+
+fn fault(subject: &Subject<'_>, name: &str, node: &Node) -> Result<FaultSpec, InvalidFault> {
+    let (project, mut settings) = (subject.project, Settings::default());
+    let Value::Map(entries) = &node.value else {
+        return Err(InvalidFault::new("effect", "a fault must be a map of settings"));
+    };
+    let named = |term: String| match term
+        .strip_prefix("service=")
+        .filter(|key| project.services.contains_key(*key))
+    {
+        Some(key) => format!("service={}", service_name(&project.name, key)),
+        None => term,
+    };
+    for (key, node) in entries.iter() {
+        let nodes =
+            if let Value::List(all) = &node.value { all.as_slice() } else { std::slice::from_ref(node) };
+        let values: Option<Vec<String>> = nodes.iter().map(|node| text(node, ",").map(named)).collect();
+        let values =
+            values.ok_or_else(|| InvalidFault::new(key, "it must be a text, a number, or a list of them"))?;
+        settings.0.insert(key.to_string(), values);
+    }
+    let own = service_name(&project.name, subject.key);
+    settings.0.entry("target".to_owned()).or_insert_with(|| vec![format!("service={own}")]);
+    let spec = FaultSpec {
+        name: shortened(&format!("{own}.{name}"), LONGEST_NAME),
+        labels: [(APPLICATION_LABEL.to_owned(), project.name.clone())].into(),
+        settings,
+    };
+    spec.policy().map(|_| spec)
+}

@@ -1,0 +1,217 @@
+//! The leader's part: survey the nodes, let the planner decide, send the orders. It keeps nothing that a new leader would need.
+
+use super::control::{label, mark_stopped};
+use super::injections::note;
+use super::nodes::{Question, query};
+use super::observer::Observer;
+use crate::daemon::Daemon;
+use gantry_model::fault::{EXEMPT_LABEL, Happening, Moment, Orders, ROUND_LABEL, Survey, Tally};
+use gantry_model::id::{ConfigId, NodeId, ServiceId};
+use gantry_model::node::NodeRole;
+use gantry_planner::State;
+use gantry_planner::fault::{self, Decision, Scene, Stored};
+use http::Method;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time between two surveys of a small cluster, what each node adds, and the most. The nodes' lease is three times that.
+const STEP: [Duration; 3] = [Duration::from_secs(1), Duration::from_millis(4), Duration::from_secs(5)];
+/// A task may be replaced within a step. The record should show that it was missing.
+const AFTER_KILL: Duration = Duration::from_millis(100);
+/// A node that takes longer counts as missing.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// What the leader has seen of one fault.
+struct Watched {
+    fault: Stored,
+    observer: Observer,
+    /// Healthy and desired containers, as last noted.
+    health: BTreeMap<String, (u64, u64)>,
+    /// The round of the last reasons for holding back, and these.
+    held_back: (u64, BTreeSet<String>),
+    /// Whether the last survey was in a round.
+    was_in_round: bool,
+}
+
+#[derive(Default)]
+struct Conductor {
+    watched: BTreeMap<ConfigId, Watched>,
+    /// The counters of the routers at the last survey.
+    counted: BTreeMap<NodeId, BTreeMap<ServiceId, Tally>>,
+}
+
+/// Never returns.
+pub async fn run(daemon: &Arc<Daemon>) {
+    let (mut conductor, mut events) = (Conductor::default(), daemon.cluster.subscribe());
+    loop {
+        let now = daemon.cluster.now();
+        let known = daemon.cluster.known_state().map(|state| fault::all(&state)).unwrap_or_default();
+        let has_work =
+            !conductor.watched.is_empty() || known.iter().any(|fault| fault.at(now).0 != Moment::Over);
+        let next = match has_work && daemon.leads() {
+            true => conductor.step(daemon).await,
+            false => {
+                conductor = Conductor::default();
+                Instant::now() + if has_work { STEP[0] } else { STEP[2] }
+            }
+        };
+        // Events that were lost may have been about faults.
+        let changed = async { while events.recv().await.is_ok_and(|event| event.kind != "config") {} };
+        let _ = tokio::time::timeout_at(next, changed).await;
+    }
+}
+
+impl Conductor {
+    /// Returns when the next step is due.
+    async fn step(&mut self, daemon: &Arc<Daemon>) -> Instant {
+        let Some((state, surveys)) = self.survey(daemon).await else { return Instant::now() + STEP[0] };
+        let (now, instant) = (daemon.cluster.now(), Instant::now());
+        let mut faults = fault::all(&state);
+        faults.retain(|fault| fault.at(now).0 != Moment::Over);
+        for fault in &mut faults {
+            if surveys.values().any(|survey| survey.stopped.contains(&fault.id)) {
+                fault.stopped_at = Some(now);
+                if let Err(error) = mark_stopped(daemon, &fault.id).await {
+                    tracing::warn!(fault = fault.spec.name, %error, "store that a fault was stopped at a node");
+                }
+            }
+        }
+        let scene = Scene::of(&state, &surveys);
+        let mut decision = fault::decide(&scene, &faults, now);
+        let kills = !decision.to_store.is_empty();
+        store_rounds(daemon, &mut decision).await;
+        send_orders(daemon, &state, &surveys, &faults, &mut decision).await;
+        self.observe(daemon, &state, &scene, &faults, surveys);
+        for (id, round, why) in decision.held_back {
+            self.watched.entry(id).and_modify(|watched| watched.hold_back(daemon, round, why));
+        }
+        for watched in self.watched.values_mut() {
+            watched.was_in_round = matches!(watched.fault.at(now).0, Moment::Round(_));
+        }
+        let usual = STEP[2].min(STEP[0] + STEP[1] * u32::try_from(state.nodes().len()).unwrap_or(u32::MAX));
+        let changes = faults.iter().filter(|fault| fault.stopped_at.is_none()).map(|fault| fault.at(now).1);
+        instant + changes.fold(if kills { AFTER_KILL } else { usual }, Duration::min)
+    }
+
+    /// `None` if this manager is parted from most others. Then the nodes' leases have to run out.
+    async fn survey(&self, daemon: &Daemon) -> Option<(Arc<State>, BTreeMap<NodeId, Survey>)> {
+        let state = daemon.cluster.state().await.ok()?;
+        let faults = fault::all(&state);
+        let selectors =
+            faults.iter().flat_map(|fault| [&fault.policy.target].into_iter().chain(&fault.policy.peer));
+        let keys = selectors.flat_map(|selector| &selector.labels).map(|(key, _)| key.as_str());
+        let keys: BTreeSet<&str> = keys.chain([EXEMPT_LABEL]).collect();
+        let target = format!("/gantry/injections/survey?{}", query("label", keys));
+        let (surveys, _) = Question { method: Method::GET, target: &target, patience: PATIENCE }
+            .ask_all(daemon, &state)
+            .await;
+        let managers = || state.nodes().iter().filter(|node| node.spec.role == NodeRole::Manager);
+        let has_majority =
+            managers().filter(|node| surveys.contains_key(&node.id)).count() * 2 > managers().count();
+        // A fault that has come meanwhile may need other labels. A stop must count at once.
+        let later = daemon
+            .cluster
+            .known_state()
+            .filter(|later| fault::all(later).iter().all(|new| faults.iter().any(|old| old.id == new.id)));
+        has_majority.then(|| (later.unwrap_or_else(|| Arc::clone(&state)), surveys))
+    }
+
+    /// Notes health and requests, and closes the records of faults that are over.
+    fn observe(
+        &mut self,
+        daemon: &Arc<Daemon>,
+        state: &State,
+        scene: &Scene,
+        faults: &[Stored],
+        surveys: BTreeMap<NodeId, Survey>,
+    ) {
+        let requests = self.count(state, surveys);
+        for watched in self.watched.values() {
+            for (subject, tally) in &requests {
+                watched.observer.count(subject.clone(), watched.was_in_round, *tally);
+            }
+        }
+        for fault in faults {
+            self.watched.entry(fault.id.clone()).or_insert_with(|| Watched {
+                fault: fault.clone(),
+                observer: Observer::start(Arc::clone(daemon), fault.clone()),
+                health: BTreeMap::new(),
+                held_back: Default::default(),
+                was_in_round: false,
+            });
+        }
+        // One that was removed has no record any more.
+        self.watched.retain(|id, _| state.config(id).is_some());
+        self.watched.values_mut().for_each(|watched| watched.note_health(daemon, scene));
+        let is_over = |id: &ConfigId, _: &mut Watched| faults.iter().all(|fault| fault.id != *id);
+        self.watched.extract_if(.., is_over).for_each(|(_, watched)| watched.observer.close());
+    }
+
+    /// What the routers have passed on since the last survey, by service.
+    fn count(&mut self, state: &State, surveys: BTreeMap<NodeId, Survey>) -> BTreeMap<String, Tally> {
+        let mut all = BTreeMap::<String, Tally>::new();
+        for (node, Survey { requests, .. }) in surveys {
+            let Some(before) = self.counted.insert(node, requests.clone()) else { continue };
+            for (id, tally) in requests {
+                let new = tally.since(before.get(&id).copied().unwrap_or_default());
+                if let Some(service) = state.service(&id).filter(|_| new.count > 0) {
+                    all.entry(format!("{} at the front door", service.spec.name)).or_default().add(new);
+                }
+            }
+        }
+        all
+    }
+}
+
+impl Watched {
+    fn note_health(&mut self, daemon: &Daemon, scene: &Scene) {
+        for (subject, (healthy, desired)) in scene.health(&self.fault.policy, &self.health) {
+            if self.health.insert(subject.clone(), (healthy, desired)) != Some((healthy, desired)) {
+                note(daemon, &self.fault.id, Happening::Health { subject, healthy, desired });
+            }
+        }
+    }
+
+    /// Notes each reason once in a round.
+    fn hold_back(&mut self, daemon: &Daemon, round: u64, detail: String) {
+        if self.held_back.0 != round {
+            self.held_back = (round, BTreeSet::new());
+        }
+        if self.held_back.1.insert(detail.clone()) {
+            note(daemon, &self.fault.id, Happening::HeldBack { round, detail });
+        }
+    }
+}
+
+/// What can't be taken back is done only if the store has taken its round. So no leader does it again.
+async fn store_rounds(daemon: &Daemon, decision: &mut Decision) {
+    for (id, round) in std::mem::take(&mut decision.to_store) {
+        let is_new = |old: Option<&String>| old.and_then(|old| old.parse().ok()).unwrap_or(0) < round;
+        if !matches!(label(daemon, &id, ROUND_LABEL, round.to_string(), is_new).await, Ok(true)) {
+            decision.injections.values_mut().for_each(|all| all.retain(|injection| injection.fault != id));
+        }
+    }
+}
+
+/// Only nodes that have answered get orders, because orders end all injections that they do not name.
+async fn send_orders(
+    daemon: &Daemon,
+    state: &State,
+    surveys: &BTreeMap<NodeId, Survey>,
+    faults: &[Stored],
+    decision: &mut Decision,
+) {
+    let names: BTreeMap<_, _> =
+        faults.iter().map(|fault| (fault.id.clone(), fault.spec.name.clone())).collect();
+    let body = |node: &NodeId| {
+        let injections = decision.injections.remove(node).unwrap_or_default();
+        let orders = Orders { now: daemon.cluster.now(), faults: names.clone(), injections };
+        (node.clone(), serde_json::to_vec(&orders).unwrap_or_default())
+    };
+    let bodies = surveys.keys().map(body).collect();
+    let question = Question { method: Method::PUT, target: "/gantry/injections", patience: PATIENCE };
+    let (_, silent) = question.ask::<()>(daemon, state, bodies).await;
+    silent.iter().for_each(|why| tracing::debug!(why, "send the orders of faults"));
+}

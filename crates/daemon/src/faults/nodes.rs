@@ -1,0 +1,96 @@
+//! Requests of a manager to the API of all nodes.
+
+use crate::daemon::Daemon;
+use crate::http::client;
+use crate::http::error::chain;
+use axum::body::Body;
+use futures_util::{FutureExt, StreamExt, stream};
+use gantry_api::error::ErrorBody;
+use gantry_model::id::NodeId;
+use gantry_model::node::NodeState;
+use gantry_planner::State;
+use http::{Method, Request, header};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// So many nodes are asked at the same time.
+const AT_ONCE: usize = 64;
+/// The longest answer.
+const LONGEST: usize = 64 << 20;
+
+/// One request for several nodes.
+pub struct Question<'q> {
+    /// Its method.
+    pub method: Method,
+    /// Path and query.
+    pub target: &'q str,
+    /// How long a node may take.
+    pub patience: Duration,
+}
+
+/// The answers, and a sentence for each node that gave none.
+pub type Answers<T> = (BTreeMap<NodeId, T>, Vec<String>);
+
+impl Question<'_> {
+    /// Asks all nodes that are not known to be down.
+    pub async fn ask_all<T: DeserializeOwned>(&self, daemon: &Daemon, state: &State) -> Answers<T> {
+        let (down, up): (Vec<_>, Vec<_>) =
+            state.nodes().iter().partition(|node| node.status.state == NodeState::Down);
+        let bodies = up.into_iter().map(|node| (node.id.clone(), Vec::new())).collect();
+        let (answers, mut silent) = self.ask(daemon, state, bodies).await;
+        silent.extend(down.into_iter().map(|node| format!("node {} is down", node.description.hostname)));
+        (answers, silent)
+    }
+
+    /// Sends each node its body.
+    pub async fn ask<T: DeserializeOwned>(
+        &self,
+        daemon: &Daemon,
+        state: &State,
+        bodies: Vec<(NodeId, Vec<u8>)>,
+    ) -> Answers<T> {
+        let asked = stream::iter(bodies).map(|(node, body)| async move {
+            let answer = tokio::time::timeout(self.patience, self.send(daemon, &node, body)).await;
+            (node, answer.unwrap_or_else(|_| Err("the time is over".to_owned())))
+        });
+        let (mut answers, mut silent) = (BTreeMap::new(), Vec::new());
+        for (node, answer) in asked.buffer_unordered(AT_ONCE).collect::<Vec<_>>().await {
+            match answer.and_then(|bytes| serde_json::from_slice(&bytes).map_err(|error| error.to_string())) {
+                Ok(answer) => drop(answers.insert(node, answer)),
+                Err(why) => {
+                    let name = state.node(&node).map_or(node.as_str(), |node| &node.description.hostname);
+                    silent.push(format!("node {name} does not answer ({why})"));
+                }
+            }
+        }
+        (answers, silent)
+    }
+
+    async fn send(&self, daemon: &Daemon, node: &NodeId, body: Vec<u8>) -> Result<bytes::Bytes, String> {
+        let stream =
+            daemon.cluster.connect(node.as_str()).boxed().await.map_err(|error| error.to_string())?;
+        let request = Request::builder().method(&self.method).uri(self.target).header(header::HOST, "gantry");
+        let request = request.header(header::CONTENT_TYPE, "application/json").body(Body::from(body));
+        let answer = client::send(stream, request.map_err(|error| error.to_string())?)
+            .await
+            .map_err(|error| chain(&error))?;
+        let status = answer.status();
+        let bytes = axum::body::to_bytes(Body::new(answer.into_body()), LONGEST)
+            .await
+            .map_err(|error| chain(&error))?;
+        match status.is_success() {
+            true => Ok(bytes),
+            false => Err(serde_json::from_slice(&bytes)
+                .map_or_else(|_| status.to_string(), |body: ErrorBody| body.message)),
+        }
+    }
+}
+
+/// A query with one key and several values.
+pub fn query<'v>(key: &str, values: impl IntoIterator<Item = &'v str>) -> String {
+    let pair = |value| {
+        format!("{key}={}", percent_encoding::utf8_percent_encode(value, percent_encoding::NON_ALPHANUMERIC))
+    };
+    values.into_iter().map(pair).collect::<Vec<_>>().join("&")
+}

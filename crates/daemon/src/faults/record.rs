@@ -1,0 +1,87 @@
+//! A node's part of the records: a file of JSON lines for each fault. No fault fails because its record can't be written.
+
+use gantry_model::fault::Entry;
+use gantry_model::id::ConfigId;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// A file does not grow beyond this.
+const LARGEST: u64 = 16 << 20;
+/// A file that nobody has removed goes after this time.
+const KEPT: Duration = Duration::from_secs(90 * 24 * 3600);
+/// The ending of a file that says: this fault was stopped here.
+const STOPPED: &str = "stopped";
+const LINES: &str = "jsonl";
+
+/// The folder of the records.
+#[derive(Debug)]
+pub struct Records(pub PathBuf);
+
+impl Records {
+    /// An id may come from any client.
+    fn path(&self, fault: &ConfigId, ending: &str) -> io::Result<PathBuf> {
+        ConfigId::parse(fault.as_str()).map_err(io::Error::other)?;
+        Ok(self.0.join(format!("{fault}.{ending}")))
+    }
+
+    fn append(&self, fault: &ConfigId, ending: &str, bytes: &[u8]) {
+        let write = || {
+            fs::create_dir_all(&self.0)?;
+            let mut file = File::options().append(true).create(true).open(self.path(fault, ending)?)?;
+            if file.metadata()?.len() < LARGEST { file.write_all(bytes) } else { Ok(()) }
+        };
+        if let Err(error) = write() {
+            tracing::warn!(%fault, folder = %self.0.display(), %error, "write the record of a fault");
+        }
+    }
+
+    /// Adds an entry. Its line begins with the break, so one that a full disk has cut off harms no other.
+    pub fn add(&self, fault: &ConfigId, entry: &Entry) {
+        self.append(
+            fault,
+            LINES,
+            format!("\n{}", serde_json::to_string(entry).unwrap_or_default()).as_bytes(),
+        );
+    }
+
+    /// The entries, and whether later ones were left out for lack of room.
+    pub fn read(&self, fault: &ConfigId) -> io::Result<(Vec<Entry>, bool)> {
+        let bytes = match fs::read(self.path(fault, LINES)?) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            other => other?,
+        };
+        let entries = bytes.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
+        Ok((entries.collect(), bytes.len() as u64 >= LARGEST))
+    }
+
+    /// Notes that a fault was stopped here, for later daemons.
+    pub fn mark_stopped(&self, fault: &ConfigId) {
+        self.append(fault, STOPPED, b"");
+    }
+
+    /// Whether that was noted.
+    pub fn was_stopped(&self, fault: &ConfigId) -> bool {
+        self.path(fault, STOPPED).is_ok_and(|path| path.exists())
+    }
+
+    /// Removes the files of a fault.
+    pub fn remove(&self, fault: &ConfigId) -> io::Result<()> {
+        [LINES, STOPPED].into_iter().try_for_each(|ending| match fs::remove_file(self.path(fault, ending)?) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            other => other,
+        })
+    }
+
+    /// Removes old files. Their faults were removed while this node was away, or nobody cares.
+    pub fn tidy(&self) {
+        let age = |file: &fs::DirEntry| file.metadata().ok()?.modified().ok()?.elapsed().ok();
+        for file in
+            fs::read_dir(&self.0).into_iter().flatten().flatten().filter(|file| age(file) > Some(KEPT))
+        {
+            // The next start tries again.
+            let _ = fs::remove_file(file.path());
+        }
+    }
+}

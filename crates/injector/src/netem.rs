@@ -1,0 +1,68 @@
+//! Latency by the kernel's netem. It sits on the node's end of each veth pair, where the container's packets arrive from.
+
+use crate::packets::ROOM;
+use crate::{Hold, Result, failed};
+use gantry_linux::netlink::qdisc::{self, Netem};
+use gantry_linux::netlink::{self, Socket};
+use gantry_linux::netns::NetNs;
+use gantry_model::fault::{Effect, Policy};
+
+/// Links with netem.
+pub struct Delay {
+    socket: Socket,
+    links: Vec<u32>,
+    handle: u16,
+}
+
+impl Delay {
+    /// `None` if netem can't do it: the kernel has none, only some packets are meant, a link is no veth or has a discipline already.
+    pub fn begin(network: &NetNs, policy: &Policy, handle: u16) -> Option<Self> {
+        let Effect::Latency { delay, jitter } = policy.effect else { return None };
+        if policy.peer.is_some() || !policy.ports.is_empty() {
+            return None;
+        }
+        let mut this = Self::find(network, handle).ok()?;
+        let netem = Netem { delay, jitter, room: ROOM };
+        let add = |link: &u32| this.socket.request(netem.add(*link, handle)).is_ok();
+        if this.links.is_empty() || !this.links.iter().all(add) {
+            // Those that were added go again.
+            this.release().ok()?;
+            return None;
+        }
+        Some(this)
+    }
+
+    /// Finds the node's ends of all links of a container. It has none unless each link has one.
+    fn find(network: &NetNs, handle: u16) -> Result<Self> {
+        let act = "list the container's links";
+        let inner = network.run(|| Socket::route()?.links()).map_err(failed(act))?.map_err(failed(act))?;
+        let mut socket = Socket::route().map_err(failed(act))?;
+        let outer = socket.links().map_err(failed("list the node's links"))?;
+        let other_end = |link: &netlink::link::Link| {
+            let is_it = |end: &&netlink::link::Link| {
+                end.kind == "veth" && (end.index, end.parent) == (link.parent, link.index)
+            };
+            outer.iter().find(is_it).map(|end| end.index)
+        };
+        let links =
+            inner.iter().filter(|link| link.up && link.name != "lo").map(other_end).collect::<Option<_>>();
+        Ok(Self { socket, links: links.unwrap_or_default(), handle })
+    }
+}
+
+impl Hold for Delay {
+    fn means(&self) -> &'static str {
+        "netem"
+    }
+
+    fn release(&mut self) -> Result<()> {
+        // The kernel refuses only where the link or this discipline is not there.
+        let all = self.links.iter().map(|link| qdisc::delete(*link, self.handle)).collect();
+        self.socket.batch(all).map(drop).map_err(failed("remove netem"))
+    }
+}
+
+/// Removes the disciplines with this handle.
+pub fn undo(network: &NetNs, handle: u16) -> Result<()> {
+    Delay::find(network, handle)?.release()
+}

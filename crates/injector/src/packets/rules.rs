@@ -1,0 +1,111 @@
+//! The rules that choose packets for the queues.
+
+use crate::{Result, failed};
+use gantry_linux::netlink::{self, Socket};
+use gantry_linux::nft::{ChainKind, Expr, Family, Hook, Rule, Transaction};
+use gantry_model::fault::{Effect, Policy};
+use gantry_model::subnet::Subnet;
+
+const TCP: u8 = 6;
+const UDP: u8 = 17;
+
+/// A table with two chains for each direction: one chooses by peer, and the other by port.
+pub struct Rules {
+    /// It owns the table.
+    socket: Socket,
+    table: String,
+    queues: Vec<(Hook, u16)>,
+    /// Whether packets on the loopback link count. Answers of the node's resolver come from there.
+    has_loopback: bool,
+    peers: Option<Vec<Subnet>>,
+}
+
+impl Rules {
+    /// Leads the packets of each hook to its queue.
+    pub fn begin(policy: &Policy, queues: Vec<(Hook, u16)>, peers: Option<&[Subnet]>) -> Result<Self> {
+        let act = "add rules for a queue (the kernel needs nft_queue or xt_NFQUEUE)";
+        let is_dns = matches!(policy.effect, Effect::Dns { .. });
+        let mut this = Self {
+            socket: Socket::netfilter().map_err(failed(act))?,
+            // No other table in this namespace has that queue.
+            table: format!("gantry-fault-{}", queues.first().map_or(0, |(_, number)| *number)),
+            queues,
+            has_loopback: is_dns,
+            peers: peers.map(<[_]>::to_vec),
+        };
+        let of_port = |port: &u16| {
+            [TCP, UDP]
+                .map(|protocol| Rule::new().protocol(protocol))
+                .map(|rule| [rule.clone().sport(*port), rule.dport(*port)])
+        };
+        let chosen: Vec<Rule> = match policy.ports.as_slice() {
+            _ if is_dns => vec![Rule::new().protocol(UDP).sport(53)],
+            [] => vec![Rule::new()],
+            ports => ports.iter().flat_map(of_port).flatten().collect(),
+        };
+        this.create(&chosen, Expr::Queue)
+            .or_else(|_| this.create(&chosen, Expr::QueueOfIptables))
+            .map_err(failed(act))?;
+        Ok(this)
+    }
+
+    fn create(&mut self, chosen: &[Rule], queue: fn(u16) -> Expr) -> std::result::Result<(), netlink::Error> {
+        let mut t = Transaction::new(Family::Inet, &self.table);
+        t.owned_table();
+        for (hook, number) in &self.queues {
+            // Addresses are translated before postrouting and after this point of input, so a peer has its own, not its service's.
+            t.base_chain(&peers_of(*number), ChainKind::Filter, *hook, -10).chain(&ports_of(*number));
+            for rule in chosen {
+                t.rule(&ports_of(*number), &rule.clone().with(queue(*number)));
+            }
+        }
+        self.choose_peers(&mut t);
+        t.commit(&mut self.socket)
+    }
+
+    fn choose_peers(&self, t: &mut Transaction) {
+        for (hook, number) in &self.queues {
+            let any = match hook {
+                _ if self.has_loopback => Rule::new(),
+                Hook::Input => Rule::new().not_input("lo"),
+                _ => Rule::new().not_output("lo"),
+            };
+            let of_peer = |peer: &Subnet| match hook {
+                Hook::Input => any.clone().saddr_in(peer.address(), peer.prefix()),
+                _ => any.clone().daddr_in(peer.address(), peer.prefix()),
+            };
+            let rules = self
+                .peers
+                .as_ref()
+                .map_or_else(|| vec![any.clone()], |peers| peers.iter().map(of_peer).collect());
+            t.flush_chain(&peers_of(*number));
+            for rule in rules {
+                t.rule(&peers_of(*number), &rule.jump(&ports_of(*number)));
+            }
+        }
+    }
+
+    /// Replaces the peers in one step.
+    pub fn aim(&mut self, peers: Option<&[Subnet]>) -> Result<()> {
+        if peers == self.peers.as_deref() {
+            return Ok(());
+        }
+        self.peers = peers.map(<[_]>::to_vec);
+        let mut t = Transaction::new(Family::Inet, &self.table);
+        self.choose_peers(&mut t);
+        t.commit(&mut self.socket).map_err(failed("change the rules for a queue"))
+    }
+
+    /// Chooses no more packets. The chains stay, because the kernel empties the queues when a chain goes.
+    pub fn clear(&mut self) -> Result<()> {
+        self.aim(Some(&[]))
+    }
+}
+
+fn peers_of(queue: u16) -> String {
+    format!("peers-{queue}")
+}
+
+fn ports_of(queue: u16) -> String {
+    format!("ports-{queue}")
+}

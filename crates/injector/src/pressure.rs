@@ -1,0 +1,75 @@
+//! Pressure on processors and memory. The injector joins the container's cgroup, so what it takes is missing there.
+
+use crate::{Error, Hold, Order, Result, failed};
+use gantry_linux::cgroup::V1_UNLIMITED;
+use gantry_model::fault::Pressure;
+use std::hint::black_box;
+use std::thread;
+
+/// Memory is taken in pieces of this size.
+const PIECE: u64 = 1 << 20;
+
+/// Threads that run until the process ends.
+pub struct Load;
+
+impl Load {
+    /// Keeps threads busy.
+    pub fn of_processors(order: &Order, threads: u64) -> Result<Self> {
+        join(order)?;
+        let spin = || {
+            loop {
+                black_box(());
+            }
+        };
+        (0..threads).try_for_each(|_| spawn(spin)).map(|()| Self)
+    }
+
+    /// Takes memory and keeps it.
+    pub fn of_memory(order: &Order, amount: Pressure) -> Result<Self> {
+        let bytes = match amount {
+            Pressure::Bytes(bytes) => bytes,
+            Pressure::UpTo(share) => {
+                let memory = order.cgroup()?.stats().memory;
+                if memory.limit == 0 || memory.limit >= V1_UNLIMITED {
+                    return Err(Error::Unsuitable(
+                        "the container has no limit of memory: give a size, not a percentage",
+                    ));
+                }
+                // The kernel drops the cache of files first.
+                let cache =
+                    ["total_inactive_file", "inactive_file"].iter().find_map(|key| memory.detail.get(*key));
+                let used = memory.usage.saturating_sub(cache.copied().unwrap_or(0));
+                ((memory.limit as f64 * share) as u64).saturating_sub(used)
+            }
+        };
+        // If memory runs out, this process goes before any other.
+        std::fs::write("/proc/self/oom_score_adj", "1000")
+            .map_err(failed("offer this process to the OOM killer"))?;
+        join(order)?;
+        spawn(move || {
+            let taken: Vec<Vec<u8>> = (0..bytes.div_ceil(PIECE)).map(|_| vec![1; PIECE as usize]).collect();
+            loop {
+                black_box(&taken);
+                thread::park();
+            }
+        })?;
+        Ok(Self)
+    }
+}
+
+impl Hold for Load {
+    fn means(&self) -> &'static str {
+        "a process beside the others"
+    }
+}
+
+fn join(order: &Order) -> Result<()> {
+    if order.container.is_none() {
+        return Ok(());
+    }
+    order.cgroup()?.add(std::process::id().cast_signed()).map_err(failed("join the container's cgroup"))
+}
+
+fn spawn(work: impl FnOnce() + Send + 'static) -> Result<()> {
+    thread::Builder::new().spawn(work).map(drop).map_err(failed("start a thread"))
+}

@@ -1,0 +1,175 @@
+//! Effects on all processes of a container, which the injector traces for that. Their children are traced from their birth.
+//! A process that comes from outside, as that of an exec does, is found a moment later.
+
+mod clock;
+mod full_disk;
+
+pub use clock::Clock;
+pub use full_disk::FullDisk;
+
+use crate::{Hold, Result, failed};
+use gantry_linux::cgroup::Cgroup;
+use gantry_linux::trace::{self, Stop, Until};
+use rustix::io::Errno;
+use std::collections::BTreeSet;
+use std::fs;
+use std::time::{Duration, Instant};
+
+/// How often the cgroup is searched for new processes.
+const SEARCH: Duration = Duration::from_millis(20);
+/// After so many stops, the injector looks whether it has to end.
+const BATCH: usize = 256;
+/// How long the end of an effect may take.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// What a tracer does to its processes.
+pub trait Touch {
+    /// By what means, for the record.
+    const MEANS: &'static str;
+
+    /// Takes a process whose threads were interrupted. Returns `false` if that has to be tried again.
+    fn adopt(&mut self, _pid: i32) -> Result<bool> {
+        Ok(true)
+    }
+
+    /// Takes a thread that has stopped. Returns how far it runs on, if it does.
+    fn stopped(&mut self, thread: i32, stop: Stop) -> Option<Until>;
+
+    /// From now on, `adopt` takes the effect back. Returns whether a thread has yet to be seen to.
+    fn wind_down(&mut self) -> bool {
+        false
+    }
+}
+
+/// Holds all threads.
+pub struct Pause;
+
+impl Touch for Pause {
+    const MEANS: &'static str = "ptrace";
+
+    fn stopped(&mut self, thread: i32, stop: Stop) -> Option<Until> {
+        // A signal that was on its way would be lost. The thread stops again before its handler runs.
+        (matches!(stop, Stop::Signal(_)) && trace::interrupt(thread).is_ok()).then_some(Until::Event)
+    }
+}
+
+/// The processes of a cgroup, traced.
+pub struct Tracer<T> {
+    cgroup: Cgroup,
+    touch: T,
+    adopted: BTreeSet<i32>,
+    next_search: Instant,
+}
+
+impl<T: Touch> Tracer<T> {
+    /// Traces nothing yet.
+    pub fn new(cgroup: Cgroup, touch: T) -> Self {
+        Self { cgroup, touch, adopted: BTreeSet::new(), next_search: Instant::now() }
+    }
+
+    /// Traces all processes.
+    pub fn begin(cgroup: Cgroup, touch: T) -> Result<Self> {
+        let mut this = Self::new(cgroup, touch);
+        if let Err(error) = this.search() {
+            // The first error says more than a second one.
+            let _ = this.release();
+            return Err(error);
+        }
+        Ok(this)
+    }
+
+    /// Adopts the processes that are new, and goes on after an error. Returns whether there was none to adopt.
+    fn search(&mut self) -> Result<bool> {
+        let listed: BTreeSet<i32> = self.cgroup.processes().into_iter().collect();
+        self.adopted.retain(|pid| listed.contains(pid));
+        let new: Vec<i32> = listed.difference(&self.adopted).copied().collect();
+        let mut outcome = Ok(new.is_empty());
+        for pid in new {
+            match seize(pid).and_then(|()| self.touch.adopt(pid)) {
+                Ok(false) => continue,
+                Ok(true) => {}
+                Err(error) => outcome = outcome.and(Err(error)),
+            }
+            self.adopted.insert(pid);
+        }
+        self.next_search = Instant::now() + SEARCH;
+        outcome
+    }
+
+    /// Serves threads that have stopped. Returns whether more may wait.
+    fn serve(&mut self) -> bool {
+        for _ in 0..BATCH {
+            let Some((thread, stop)) = trace::next() else { return false };
+            if let Some(until) = self.touch.stopped(thread, stop) {
+                // It may have been killed meanwhile.
+                let _ = trace::resume(thread, stop, until);
+            }
+        }
+        true
+    }
+}
+
+impl<T: Touch> Hold for Tracer<T> {
+    fn means(&self) -> &'static str {
+        T::MEANS
+    }
+
+    fn work(&mut self) -> Result<Option<Instant>> {
+        if Instant::now() >= self.next_search {
+            // A container can't end the effect by making one process that can't have it.
+            let _ = self.search();
+        }
+        Ok(Some(if self.serve() { Instant::now() } else { self.next_search }))
+    }
+
+    fn release(&mut self) -> Result<()> {
+        let deadline = Instant::now() + PATIENCE;
+        while self.touch.wind_down() && Instant::now() < deadline {
+            self.serve();
+        }
+        // No thread runs on any more, so the search comes to an end. The end of this process frees them all.
+        self.adopted.clear();
+        let mut outcome = Ok(());
+        while Instant::now() < deadline {
+            match self.search() {
+                Ok(true) => break,
+                Ok(false) => {}
+                Err(error) => outcome = outcome.and(Err(error)),
+            }
+        }
+        outcome
+    }
+}
+
+/// The threads of a process; none if it has ended.
+fn threads(pid: i32) -> Vec<i32> {
+    let listed = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    listed.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+}
+
+/// The letter of a thread's state (proc_pid_stat(5)); `None` if it is gone.
+fn state(thread: i32) -> Option<char> {
+    let stat = fs::read_to_string(format!("/proc/{thread}/stat")).ok()?;
+    stat.rsplit_once(") ")?.1.chars().next()
+}
+
+/// Traces and interrupts all threads of a process, also those that it makes meanwhile.
+fn seize(pid: i32) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    loop {
+        let new: Vec<i32> = threads(pid).into_iter().filter(|thread| seen.insert(*thread)).collect();
+        if new.is_empty() {
+            return Ok(());
+        }
+        for thread in new {
+            let seized = trace::seize(thread);
+            // One that is traced from its birth can't be seized again, but it can be interrupted.
+            if let (Err(_), Err(error)) = (trace::interrupt(thread), seized)
+                && Errno::from_io_error(&error) != Some(Errno::SRCH)
+                && state(thread).is_some_and(|state| !"ZX".contains(state))
+            {
+                return Err(failed(format!("trace process {pid}, which may have a debugger"))(error));
+            }
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! A wall clock that is off. Linux has no namespace for it. But programs read it through three functions of the vDSO (vdso(7)), whatever their
+//! language and their C library. In each process, these get a jump to a routine that asks the kernel and adds the offset.
+//!
+//! The routine knows the end of the round. So the clock is right again then, even if nobody is left to take the jumps out.
+
+use super::{Touch, state, threads};
+use crate::{Error, Result, failed};
+use gantry_linux::trace::{Registers, Stop, Until};
+use std::fs::{self, File};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::time::{Duration, Instant, SystemTime};
+
+/// The code for x86-64. Before it stand two numbers of eight bytes: the offset and the end, in seconds.
+#[rustfmt::skip]
+const CODE: [u8; 95] = [
+    // 16, shift: adds the offset to the seconds at rsi.
+    0x48, 0x8b, 0x0e,                         // mov rcx, [rsi]
+    0x48, 0x3b, 0x0d, 0xee, 0xff, 0xff, 0xff, // cmp rcx, [end]
+    0x7d, 0x0a,                               // jge done
+    0x48, 0x03, 0x0d, 0xdd, 0xff, 0xff, 0xff, // add rcx, [offset]
+    0x48, 0x89, 0x0e,                         // mov [rsi], rcx
+    0xc3,                                     // done: ret
+    // 39, clock_gettime(edi, rsi)
+    0xb8, 228, 0, 0, 0, 0x0f, 0x05,           // mov eax, 228; syscall
+    0x85, 0xc0, 0x75, 0xf4,                   // test eax, eax; jnz done
+    0x85, 0xff, 0x74, 0xda,                   // test edi, edi; jz shift      CLOCK_REALTIME
+    0x83, 0xff, 5, 0x74, 0xd5,                // cmp edi, 5; je shift         CLOCK_REALTIME_COARSE
+    0x83, 0xff, 11, 0x74, 0xd0,               // cmp edi, 11; je shift        CLOCK_TAI
+    0xc3,                                     // ret
+    // 65, gettimeofday(rdi, rsi)
+    0xb8, 96, 0, 0, 0, 0x0f, 0x05,            // mov eax, 96; syscall
+    0x85, 0xc0, 0x75, 0xda,                   // test eax, eax; jnz done
+    0x48, 0x89, 0xfe,                         // mov rsi, rdi
+    0x48, 0x85, 0xf6, 0x75, 0xbc,             // test rsi, rsi; jnz shift
+    0xc3,                                     // ret
+    // 85, time(rdi)
+    0xb8, 201, 0, 0, 0, 0x0f, 0x05,           // mov eax, 201; syscall
+    0x50, 0x48, 0x89, 0xe6,                   // push rax; mov rsi, rsp
+    0xe8, 0xab, 0xff, 0xff, 0xff,             // call shift
+    0x58,                                     // pop rax
+    0x48, 0x85, 0xff, 0x74, 0x03,             // test rdi, rdi; jz +3
+    0x48, 0x89, 0x07,                         // mov [rdi], rax
+    0xc3,                                     // ret
+];
+/// The functions, and where their replacements begin in the routine.
+const FUNCTIONS: [(&str, usize); 3] =
+    [("__vdso_clock_gettime", 39), ("__vdso_gettimeofday", 65), ("__vdso_time", 85)];
+/// The routine takes so many bytes at the end of the vDSO. Only debuggers read what is there.
+const ROOM: usize = 128;
+/// The length of `jmp rel32`.
+const JUMP: usize = 5;
+/// How long a thread may take to stop.
+const PATIENCE: Duration = Duration::from_millis(200);
+
+/// The change of the vDSO.
+pub struct Clock {
+    /// As the kernel has it.
+    image: Vec<u8>,
+    /// Where the functions begin in it.
+    entries: Vec<usize>,
+    /// Zero takes the change back.
+    offset: i64,
+    /// In seconds since 1970.
+    end: u64,
+}
+
+impl Clock {
+    /// An offset in seconds that holds for some time.
+    pub fn new(offset: i64, lasts: Duration) -> Result<Self> {
+        if !Registers::ARE_KNOWN {
+            return Err(Error::Unsuitable("a wrong clock needs x86-64"));
+        }
+        let own = || {
+            let place = place(std::process::id().cast_signed()).ok_or(io::ErrorKind::NotFound)?;
+            let mut image = vec![0; (place.end - place.start) as usize];
+            File::open("/proc/self/mem")?.read_exact_at(&mut image, place.start).map(|()| image)
+        };
+        let image = own().map_err(failed("read the kernel's vDSO"))?;
+        let entries = entries(&image).ok_or(Error::Unsuitable("this kernel's vDSO has an unknown form"))?;
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        Ok(Self { image, entries, offset, end: (now + lasts).as_secs() + 1 })
+    }
+
+    /// Changes a process in which no thread runs.
+    fn write(&self, pid: i32, start: u64) -> io::Result<()> {
+        let memory = File::options().read(true).write(true).open(format!("/proc/{pid}/mem"))?;
+        let routine = self.image.len() - ROOM;
+        let (mut header, mut present) = ([0; 64], [0; JUMP]);
+        memory.read_exact_at(&mut header, start)?;
+        memory.read_exact_at(&mut present, start + self.entries[0] as u64)?;
+        // A program of 32 bits has another vDSO.
+        if header != self.image[..64] || self.offset == 0 && present == self.image[self.entries[0]..][..JUMP]
+        {
+            return Ok(());
+        }
+        // The routine stays afterwards, because a thread may be in it.
+        memory.write_all_at(
+            &[&self.offset.to_ne_bytes()[..], &self.end.to_ne_bytes(), &CODE].concat(),
+            start + routine as u64,
+        )?;
+        for (entry, (_, target)) in self.entries.iter().zip(FUNCTIONS) {
+            let jump = [&[0xe9][..], &((routine + target - entry - JUMP) as u32).to_le_bytes()].concat();
+            memory.write_all_at(
+                if self.offset == 0 { &self.image[*entry..][..JUMP] } else { &jump },
+                start + *entry as u64,
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Whether a thread that was interrupted is out of the way of the jumps.
+    fn is_clear(&self, thread: i32, start: u64) -> bool {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            if let Ok(registers) = Registers::of(thread) {
+                let at = registers.instruction().wrapping_sub(start) as usize;
+                return !self.entries.iter().any(|entry| (entry + 1..entry + JUMP).contains(&at));
+            }
+            // One that sleeps in the kernel or is frozen stops before it returns.
+            if state(thread) != Some('R') && Registers::of(thread).is_err() {
+                return true;
+            }
+            if Instant::now() > deadline {
+                return false;
+            }
+            std::thread::sleep(Duration::from_micros(100));
+        }
+    }
+}
+
+impl Touch for Clock {
+    const MEANS: &'static str = "the vDSO of each process";
+
+    fn adopt(&mut self, pid: i32) -> Result<bool> {
+        let Some(Range { start, .. }) = place(pid) else { return Ok(true) };
+        if !threads(pid).into_iter().all(|thread| self.is_clear(thread, start)) {
+            return Ok(false);
+        }
+        match self.write(pid, start) {
+            Ok(()) => Ok(true),
+            // It was in the middle of an exec, or of its end.
+            Err(_) if place(pid).is_none_or(|now| now.start != start) => Ok(false),
+            Err(error) => Err(failed(format!("change the vDSO of process {pid}"))(error)),
+        }
+    }
+
+    fn stopped(&mut self, thread: i32, stop: Stop) -> Option<Until> {
+        if stop == Stop::Exec {
+            // What has worked for the first process fails here only if this one was killed.
+            let _ = self.adopt(thread);
+        }
+        Some(Until::Event)
+    }
+
+    fn wind_down(&mut self) -> bool {
+        self.offset = 0;
+        false
+    }
+}
+
+/// The addresses of a process's vDSO.
+fn place(pid: i32) -> Option<Range<u64>> {
+    let maps = fs::read(format!("/proc/{pid}/maps")).ok()?;
+    let maps = String::from_utf8_lossy(&maps);
+    // The name of a file begins with a slash, whatever it ends with.
+    let line = maps.lines().find(|line| line.ends_with(" [vdso]") && !line.contains('/'))?;
+    let (start, end) = line.split(' ').next()?.split_once('-')?;
+    Some(u64::from_str_radix(start, 16).ok()?..u64::from_str_radix(end, 16).ok()?)
+}
+
+/// Where the functions begin in an ELF image (elf(5)). `None` also if its code and data leave no room.
+fn entries(image: &[u8]) -> Option<Vec<usize>> {
+    const SHT_DYNSYM: usize = 11;
+    let number = |at: usize, length: usize| {
+        Some(
+            image.get(at..at + length)?.iter().rev().fold(0, |number, byte| number << 8 | usize::from(*byte)),
+        )
+    };
+    // The first segment is the one that is loaded.
+    if number(number(32, 8)? + 32, 8)? + ROOM > image.len() {
+        return None;
+    }
+    let (sections, size) = (number(40, 8)?, number(58, 2)?);
+    let table = (0..number(60, 2)?)
+        .map(|index| sections + index * size)
+        .find(|at| number(at + 4, 4) == Some(SHT_DYNSYM))?;
+    let names = number(sections + number(table + 40, 4)? * size + 24, 8)?;
+    let (first, length) = (number(table + 24, 8)?, number(table + 32, 8)?);
+    let entry = |(wanted, _): (&str, usize)| {
+        let name = |at: &usize| image.get(names + number(*at, 4)?..)?.split(|byte| *byte == 0).next();
+        let symbol = (first..first + length).step_by(24).find(|at| name(at) == Some(wanted.as_bytes()))?;
+        number(symbol + 8, 8).filter(|_| number(symbol + 16, 8) >= Some(JUMP))
+    };
+    FUNCTIONS.into_iter().map(entry).collect()
+}

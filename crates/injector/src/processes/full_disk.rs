@@ -1,0 +1,146 @@
+//! A disk that is full for one container only. Its real disk is that of its neighbours and of the daemon, too, so it is not filled. Instead
+//! each system call that would let a file grow fails with ENOSPC, and statfs(2) shows no free block.
+
+use super::Touch;
+use crate::{Error, Result, failed};
+use gantry_linux::root::Root;
+use gantry_linux::trace::{Registers, Stop, Until};
+use rustix::fd::{AsFd, AsRawFd};
+use rustix::fs::OFlags;
+use rustix::io::Errno;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+
+/// Numbers of system calls on x86-64.
+mod call {
+    pub const WRITE: u64 = 1;
+    pub const PWRITE: u64 = 18;
+    pub const WRITEV: u64 = 20;
+    pub const SENDFILE: u64 = 40;
+    pub const STATFS: u64 = 137;
+    pub const FSTATFS: u64 = 138;
+    /// tuxcall, which no kernel has. It fails even if the injector dies before its end.
+    pub const NOTHING: u64 = 184;
+    pub const SPLICE: u64 = 275;
+    pub const FALLOCATE: u64 = 285;
+    pub const PWRITEV: u64 = 296;
+    pub const COPY_FILE_RANGE: u64 = 326;
+    pub const PWRITEV2: u64 = 328;
+}
+
+/// One mount that is full.
+pub struct FullDisk {
+    /// Its id; `None` once the fault ends.
+    mount: Option<u64>,
+    /// The type and the size of its file system, by which answers of statfs(2) are known.
+    looks: (u64, u64),
+    /// Threads in a call that is refused.
+    refused: BTreeSet<i32>,
+}
+
+/// An open file (proc_pid_fdinfo(5)).
+struct Opened {
+    position: u64,
+    flags: u32,
+    mount: u64,
+}
+
+impl Opened {
+    fn read(thread: i32, fd: i32) -> Option<Self> {
+        let text = fs::read_to_string(format!("/proc/{thread}/fdinfo/{fd}")).ok()?;
+        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+        Some(Self {
+            position: field("pos:")?.parse().ok()?,
+            flags: u32::from_str_radix(field("flags:")?, 8).ok()?,
+            mount: field("mnt_id:")?.parse().ok()?,
+        })
+    }
+}
+
+impl FullDisk {
+    /// For the mount that holds a folder of a process.
+    pub fn new(pid: i32, path: &str) -> Result<Self> {
+        if !Registers::ARE_KNOWN {
+            return Err(Error::Unsuitable("a full disk needs x86-64"));
+        }
+        let act = || format!("find the folder {path} in the container");
+        let folder = Root::open(format!("/proc/{pid}/root"))
+            .and_then(|root| root.subroot(path))
+            .map_err(failed(act()))?;
+        let system = rustix::fs::fstatfs(&folder).map_err(failed(act()))?;
+        let opened = Opened::read(std::process::id().cast_signed(), folder.as_fd().as_raw_fd());
+        let mount = opened.ok_or(Error::Unsuitable("/proc does not tell the mounts of open files"))?.mount;
+        Ok(Self {
+            mount: Some(mount),
+            looks: (system.f_type as u64, system.f_blocks),
+            refused: BTreeSet::new(),
+        })
+    }
+
+    /// Whether a call would let a file on the mount grow. As on a real disk, what is there can be overwritten.
+    fn grows(&self, thread: i32, registers: &Registers) -> Option<bool> {
+        const FALLOC_FL_PUNCH_HOLE: u64 = 2;
+        let [a, b, c, d, e, _] = registers.arguments();
+        // The descriptor, the offset unless it is the file's own, and the least length.
+        let (fd, offset, length) = match registers.call()? {
+            call::WRITE => (a, None, c),
+            call::PWRITE => (a, Some(d), c),
+            call::WRITEV => (a, None, 1),
+            call::PWRITEV | call::PWRITEV2 => (a, Some(d).filter(|offset| *offset != u64::MAX), 1),
+            call::SENDFILE => (a, None, d),
+            call::SPLICE | call::COPY_FILE_RANGE => (c, None, e),
+            call::FALLOCATE if b & FALLOC_FL_PUNCH_HOLE == 0 => (a, Some(c), d),
+            _ => return None,
+        };
+        let opened = Opened::read(thread, fd as i32).filter(|opened| Some(opened.mount) == self.mount)?;
+        let file =
+            fs::metadata(format!("/proc/{thread}/fd/{}", fd as i32)).ok().filter(fs::Metadata::is_file)?;
+        let end = offset.unwrap_or(opened.position).saturating_add(length);
+        Some(length > 0 && (opened.flags & OFlags::APPEND.bits() != 0 || end > file.len()))
+    }
+
+    /// Changes the answer of statfs(2) at this address. It begins with type, size of a block, blocks, free ones and available ones.
+    fn hide_room(&self, thread: i32, address: u64) -> Option<()> {
+        let memory = File::options().read(true).write(true).open(format!("/proc/{thread}/mem")).ok()?;
+        let mut words = [[0; 8]; 3];
+        memory.read_exact_at(words.as_flattened_mut(), address).ok()?;
+        let [kind, _, blocks] = words.map(u64::from_ne_bytes);
+        ((kind, blocks) == self.looks).then(|| memory.write_all_at(&[0; 16], address + 24).ok())?
+    }
+
+    /// `None` where the thread was killed meanwhile.
+    fn at_call(&mut self, thread: i32) -> Option<()> {
+        let mut registers = Registers::of(thread).ok()?;
+        let error = |errno: Errno| -i64::from(errno.raw_os_error());
+        if self.refused.remove(&thread) {
+            registers.set_result(error(Errno::NOSPC));
+            registers.store(thread).ok()?;
+        } else if registers.result() == 0 && matches!(registers.call(), Some(call::STATFS | call::FSTATFS)) {
+            self.hide_room(thread, registers.arguments()[1]);
+        } else if registers.result() == error(Errno::NOSYS) && self.grows(thread, &registers) == Some(true) {
+            registers.set_call(call::NOTHING);
+            registers.store(thread).ok()?;
+            self.refused.insert(thread);
+        }
+        Some(())
+    }
+}
+
+impl Touch for FullDisk {
+    const MEANS: &'static str = "ptrace";
+
+    fn stopped(&mut self, thread: i32, stop: Stop) -> Option<Until> {
+        match stop {
+            Stop::Call => drop(self.at_call(thread)),
+            Stop::Gone | Stop::Exec => drop(self.refused.remove(&thread)),
+            _ => {}
+        }
+        Some(Until::Call)
+    }
+
+    fn wind_down(&mut self) -> bool {
+        self.mount = None;
+        !self.refused.is_empty()
+    }
+}

@@ -1,0 +1,118 @@
+//! The loop of an injector: it does the work of its effect, and looks out for every reason to end.
+
+use crate::{Error, Hold, Order, Result, failed};
+use gantry_linux::process::SignalFd;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
+use rustix::process::Signal;
+use rustix::stdio::stdin;
+use std::time::{Duration, Instant};
+
+/// The reason when the victim is no more.
+pub const GONE: &str = "the container has ended";
+
+/// All that can end an injection.
+pub struct Watch {
+    signals: SignalFd,
+    /// The pidfd of the container's first process.
+    container: Option<OwnedFd>,
+    /// The beginning of the next order.
+    input: Vec<u8>,
+    end: Instant,
+    lease_end: Option<Instant>,
+}
+
+impl Watch {
+    /// Waits for the first order.
+    pub fn begin() -> Result<(Self, Order)> {
+        // SIGCHLD only wakes a tracer.
+        let signals = [Signal::TERM, Signal::INT, Signal::HUP, Signal::CHILD].map(Signal::as_raw);
+        let signals = SignalFd::new(&signals).map_err(failed("listen for signals"))?;
+        let mut watch =
+            Self { signals, container: None, input: Vec::new(), end: Instant::now(), lease_end: None };
+        loop {
+            if !watch.read()? {
+                return Err(Error::Unsuitable("no order has come: the daemon starts this program"));
+            }
+            if let Some(order) = watch.order()? {
+                watch.end = Instant::now() + order.lasts;
+                return Ok((watch, order));
+            }
+        }
+    }
+
+    /// Ends with this process, too.
+    pub fn follow(&mut self, pidfd: OwnedFd) {
+        self.container = Some(pidfd);
+    }
+
+    /// Whether that process has ended.
+    pub fn has_gone(&self) -> bool {
+        self.container.as_ref().is_some_and(|pidfd| wait(&[pidfd.as_fd()], Duration::ZERO)[0])
+    }
+
+    /// Works until the end, and returns its reason.
+    pub fn until_end(&mut self, hold: &mut dyn Hold) -> Result<&'static str> {
+        loop {
+            let again = hold.work()?;
+            let now = Instant::now();
+            if now >= self.end {
+                return Ok("its time is over");
+            }
+            if self.lease_end.is_some_and(|end| now >= end) {
+                return Ok("the managers do not answer");
+            }
+            let next = again.into_iter().chain(self.lease_end).fold(self.end, Instant::min);
+            let pidfd = self.container.as_ref().map(AsFd::as_fd);
+            let fds: Vec<_> =
+                [stdin(), self.signals.as_fd()].into_iter().chain(pidfd).chain(hold.work_comes()).collect();
+            let ready = wait(&fds, next.saturating_duration_since(now));
+            if pidfd.is_some() && ready[2] {
+                return Ok(GONE);
+            }
+            if ready[1]
+                && self
+                    .signals
+                    .next()
+                    .map_err(failed("read a signal"))?
+                    .is_some_and(|number| number != Signal::CHILD.as_raw())
+            {
+                return Ok("its injector was told to end");
+            }
+            if ready[0] && !self.read()? {
+                return Ok("the daemon has let go");
+            }
+            while let Some(order) = self.order()? {
+                hold.aim(order.peers.as_deref())?;
+            }
+        }
+    }
+
+    /// Reads what has come. Returns `false` at the end of the input.
+    fn read(&mut self) -> Result<bool> {
+        let mut buffer = [0; 16 << 10];
+        let count = rustix::io::retry_on_intr(|| rustix::io::read(stdin(), &mut buffer))
+            .map_err(failed("read an order"))?;
+        self.input.extend(&buffer[..count]);
+        Ok(count > 0)
+    }
+
+    /// The next whole order, which renews the lease.
+    fn order(&mut self) -> Result<Option<Order>> {
+        let Some(end) = self.input.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
+        let order: Order = serde_json::from_slice(&self.input[..end]).map_err(failed("read an order"))?;
+        self.input.drain(..=end);
+        self.lease_end = order.lease.map(|lease| Instant::now() + lease);
+        Ok(Some(order))
+    }
+}
+
+/// Waits until a descriptor is readable, and says which are.
+fn wait(fds: &[BorrowedFd<'_>], limit: Duration) -> Vec<bool> {
+    let mut polled: Vec<PollFd<'_>> = fds.iter().map(|fd| PollFd::new(fd, PollFlags::IN)).collect();
+    // The kernel may be late by a thousandth of the wait, so a long one is made in two steps.
+    let limit = if limit > Duration::from_millis(20) { limit - limit / 100 } else { limit };
+    // After an interruption none is ready, and the caller comes again.
+    let _ = poll(&mut polled, Timespec::try_from(limit).ok().as_ref());
+    polled.iter().map(|fd| !fd.revents().is_empty()).collect()
+}

@@ -1,0 +1,127 @@
+//! Faults on purpose (docs/game-day.md).
+//!
+//! A *fault* is a policy: what to do, to whom, when, and within which budget. Users write it as [`Settings`], which are the same on the
+//! command line, in files and in the API. An *injection* is one fault's effect on one container or node, for a limited time. The *record* says
+//! what was done, and what happened meanwhile.
+
+mod effect;
+mod injection;
+mod policy;
+mod record;
+mod selector;
+mod settings;
+
+pub use effect::{Direction, DnsAnswer, Effect, Pressure};
+pub use injection::{Injection, Orders, Seen, SeenAddress, Survey, Victim};
+pub use policy::{Budget, Expectations, Limit, Moment, Policy, Probe, Schedule};
+pub use record::{Entry, Happening, HealthRow, Report, RequestRow, Tally};
+pub use selector::Selector;
+pub use settings::{InvalidFault, KEYS, Key, Settings};
+
+use crate::id::ConfigId;
+use crate::words::words;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The label with the fault's name, on the config that holds it.
+pub const LABEL: &str = "gantry.fault";
+/// The label with the time at which the fault was stopped.
+pub const STOPPED_LABEL: &str = "gantry.fault.stopped";
+/// The label with the last round that was begun, for effects that can't be taken back.
+pub const ROUND_LABEL: &str = "gantry.fault.round";
+/// Containers, services and nodes with this label are never chosen.
+pub const EXEMPT_LABEL: &str = "gantry.fault.exempt";
+/// The label of faults that a Compose file has made, with the name of its project.
+pub const APPLICATION_LABEL: &str = "gantry.fault.application";
+/// The longest name. With its prefix it is the name of a config.
+pub const LONGEST_NAME: usize = 50;
+
+/// A fault as users give it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
+pub struct FaultSpec {
+    /// Unique name.
+    pub name: String,
+    /// Labels.
+    pub labels: BTreeMap<String, String>,
+    /// What it does.
+    pub settings: Settings,
+}
+
+impl FaultSpec {
+    /// Checks the name, and reads the settings.
+    pub fn policy(&self) -> Result<Policy, InvalidFault> {
+        let name = self.name.as_bytes();
+        let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
+        let has_ends =
+            [name.first(), name.last()].iter().all(|end| end.is_some_and(u8::is_ascii_alphanumeric));
+        if name.len() > LONGEST_NAME || !has_ends || !name.iter().all(is_plain) {
+            let why = format!(
+                "{:?} is none: expected up to {LONGEST_NAME} letters, digits, `-`, `_` and `.`, with a letter or digit at each end",
+                self.name
+            );
+            return Err(InvalidFault::new("name", why));
+        }
+        Policy::of(&self.settings)
+    }
+}
+
+words! {
+    /// How far a fault has come.
+    FaultState, "state of a fault":
+    /// Its first round is yet to come.
+    Waiting = "waiting",
+    /// It is in a round, or between two.
+    Running = "running",
+    /// Its last round is over, and it watches the services come back.
+    Recovering = "recovering",
+    /// It has reached its end.
+    Done = "done",
+    /// Somebody has stopped it.
+    Stopped = "stopped",
+}
+
+impl FaultState {
+    /// Whether nothing more will happen.
+    pub fn is_over(self) -> bool {
+        matches!(self, Self::Done | Self::Stopped)
+    }
+}
+
+#[expect(clippy::derivable_impls, reason = "the macro of words derives nothing for one variant")]
+impl Default for FaultState {
+    fn default() -> Self {
+        Self::Waiting
+    }
+}
+
+/// A fault as the API shows it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Fault {
+    /// Id, which is that of its config.
+    #[serde(rename = "ID")]
+    pub id: ConfigId,
+    /// What was asked for.
+    pub spec: FaultSpec,
+    /// Its schedule counts from here.
+    pub created_at: Timestamp,
+    /// When it ends or has ended.
+    pub ends_at: Timestamp,
+    /// How far it has come.
+    pub state: FaultState,
+}
+
+/// What a command has done.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Outcome {
+    /// The names of the faults.
+    pub faults: Vec<String>,
+    /// What the user should know.
+    pub warnings: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,308 @@
+//! What a fault does.
+
+use super::settings::{InvalidFault, Reader, percent, share};
+use crate::words::words;
+use crate::{duration, rate, size};
+use std::fmt;
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// The longest delay. Each packet that waits takes memory of the kernel.
+const LONGEST_DELAY: Duration = Duration::from_secs(60);
+/// Signals that a fault may send. STOP is none of them, because its effect would have no end.
+const SIGNALS: [&str; 9] = ["KILL", "TERM", "INT", "HUP", "QUIT", "ABRT", "SEGV", "USR1", "USR2"];
+
+words! {
+    /// Which packets of a container or node.
+    Direction, "direction":
+    /// Those that arrive.
+    In = "in",
+    /// Those that it sends.
+    Out = "out",
+    /// Both.
+    Both = "both",
+}
+
+/// What a container gets in place of an answer of DNS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DnsAnswer {
+    /// The name does not exist.
+    NoSuchName,
+    /// The server has failed.
+    ServerFailure,
+    /// Nothing.
+    Timeout,
+    /// This address.
+    Address(IpAddr),
+}
+
+/// How much memory is taken.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Pressure {
+    /// So many bytes.
+    Bytes(u64),
+    /// So much that this part of the container's limit is used.
+    UpTo(f64),
+}
+
+/// What a fault does. Numbers without a unit are parts of one.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Effect {
+    /// Packets arrive later, in their order.
+    Latency {
+        /// By so much.
+        delay: Duration,
+        /// Give or take this.
+        jitter: Duration,
+    },
+    /// Packets are dropped.
+    Loss(f64, Direction),
+    /// Packets arrive twice.
+    Duplicate(f64),
+    /// Packets arrive after later ones.
+    Reorder(f64),
+    /// So many bits pass in a second.
+    Bandwidth(u64, Direction),
+    /// No packet passes.
+    Cut(Direction),
+    /// DNS is wrong or slow.
+    Dns {
+        /// What comes; `None`: the right answer.
+        answer: Option<DnsAnswer>,
+        /// How much later it comes.
+        delay: Duration,
+        /// For these names, in lower case and perhaps beginning with `*.`; for all if there is none.
+        names: Vec<String>,
+    },
+    /// No file grows on the mount with this path.
+    DiskFull(String),
+    /// Disks are slow.
+    DiskSlow {
+        /// Bytes in a second.
+        bytes: Option<u64>,
+        /// Operations in a second.
+        operations: Option<u64>,
+    },
+    /// So many threads compete for the processors.
+    Cpu(u64),
+    /// Memory is taken.
+    Memory(Pressure),
+    /// The wall clock is off by so many seconds.
+    Clock(i64),
+    /// No process runs.
+    Pause,
+    /// The first process gets this signal.
+    Kill(&'static str),
+    /// A node is cut off, and its tasks are killed.
+    NodeDown,
+}
+
+impl Effect {
+    /// Takes the one effect of the settings.
+    pub(super) fn read(from: &mut Reader) -> Result<Self, InvalidFault> {
+        let all = [Self::on_packets(from)?, Self::on_processes(from)?].concat();
+        match all.as_slice() {
+            [one] => one.clone().directed(from),
+            [] => Err(InvalidFault::new(
+                "effect",
+                "there is none: give one, such as latency, cut, pause or kill",
+            )),
+            [a, b, ..] => Err(InvalidFault::new(
+                "effect",
+                format!("a fault has one, not {a} and {b}: two faults may hit the same container"),
+            )),
+        }
+    }
+
+    fn on_packets(from: &mut Reader) -> Result<Vec<Self>, InvalidFault> {
+        let latency = match delay(from, "latency")? {
+            Some(delay) => match from.time("jitter")?.unwrap_or_default() {
+                jitter if jitter > delay => {
+                    return Err(InvalidFault::new("jitter", "it is more than the latency"));
+                }
+                jitter => Some(Self::Latency { delay, jitter }),
+            },
+            None => None,
+        };
+        let dns = match (from.one("dns", dns_answer)?, delay(from, "dns-delay")?) {
+            (None, None) => None,
+            (answer, delay) => Some(Self::Dns {
+                answer,
+                delay: delay.unwrap_or_default(),
+                names: from.list("dns-name", dns_name)?,
+            }),
+        };
+        let all = [
+            latency,
+            from.share("loss")?.map(|share| Self::Loss(share, Direction::In)),
+            from.share("duplicate")?.map(Self::Duplicate),
+            from.share("reorder")?.map(Self::Reorder),
+            from.one("bandwidth", rate::parse)?.map(|rate| Self::Bandwidth(rate, Direction::Both)),
+            from.switch("cut")?.then_some(Self::Cut(Direction::Both)),
+            from.switch("node-down")?.then_some(Self::NodeDown),
+            dns,
+        ];
+        Ok(all.into_iter().flatten().collect())
+    }
+
+    fn on_processes(from: &mut Reader) -> Result<Vec<Self>, InvalidFault> {
+        let (bytes, operations) = (from.one("disk-rate", bytes)?, from.count("disk-iops", 1_000_000)?);
+        let path = |text: &str| match text.starts_with('/') {
+            true => Ok(Self::DiskFull(text.to_owned())),
+            false => Err(format!("{text:?} is no absolute path")),
+        };
+        let all = [
+            from.one("disk-full", path)?,
+            bytes.or(operations).map(|_| Self::DiskSlow { bytes, operations }),
+            from.count("cpu", 1024)?.map(Self::Cpu),
+            from.one("memory", pressure)?.map(Self::Memory),
+            from.one("clock", offset)?.map(Self::Clock),
+            from.switch("pause")?.then_some(Self::Pause),
+            from.one("kill", signal)?.map(Self::Kill),
+        ];
+        Ok(all.into_iter().flatten().collect())
+    }
+
+    fn directed(mut self, from: &mut Reader) -> Result<Self, InvalidFault> {
+        if let Self::Loss(_, direction) | Self::Bandwidth(_, direction) | Self::Cut(direction) = &mut self {
+            *direction = from.one("direction", str::parse)?.unwrap_or(*direction);
+        }
+        Ok(self)
+    }
+
+    /// The packets on which it acts, if peers and ports may narrow them down.
+    pub fn direction(&self) -> Option<Direction> {
+        match self {
+            Self::Latency { .. } | Self::Duplicate(_) | Self::Reorder(_) => Some(Direction::In),
+            Self::Loss(_, direction) | Self::Bandwidth(_, direction) | Self::Cut(direction) => {
+                Some(*direction)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether it does something that can't be taken back. Then victims are chosen once in a round.
+    pub fn is_once(&self) -> bool {
+        matches!(self, Self::Kill(_) | Self::NodeDown)
+    }
+
+    /// Whether a whole node can have it.
+    pub fn suits_nodes(&self) -> bool {
+        self.direction().is_some()
+            || matches!(self, Self::NodeDown | Self::Cpu(_) | Self::Memory(Pressure::Bytes(_)))
+    }
+
+    /// Whether a container can't have both at a time. A process has one tracer, and a cgroup one limit.
+    pub fn excludes(&self, other: &Self) -> bool {
+        let traces = |effect: &Self| matches!(effect, Self::Pause | Self::Clock(_) | Self::DiskFull(_));
+        traces(self) && traces(other)
+            || matches!((self, other), (Self::DiskSlow { .. }, Self::DiskSlow { .. }))
+    }
+}
+
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = |time: &Duration| duration::format(*time);
+        let way = |direction: &Direction| match direction {
+            Direction::Both => String::new(),
+            one => format!(" {one}"),
+        };
+        match self {
+            Self::Latency { delay, jitter } if jitter.is_zero() => write!(f, "latency {}", time(delay)),
+            Self::Latency { delay, jitter } => write!(f, "latency {} ± {}", time(delay), time(jitter)),
+            Self::Loss(share, direction) => write!(f, "loss {}{}", percent(*share), way(direction)),
+            Self::Duplicate(share) => write!(f, "duplicate {}", percent(*share)),
+            Self::Reorder(share) => write!(f, "reorder {}", percent(*share)),
+            Self::Bandwidth(bits, direction) => {
+                write!(f, "bandwidth {}{}", rate::format(*bits), way(direction))
+            }
+            Self::Cut(direction) => write!(f, "cut{}", way(direction)),
+            Self::Dns { answer: None, delay, .. } => write!(f, "dns-delay {}", time(delay)),
+            Self::Dns { answer: Some(DnsAnswer::NoSuchName), .. } => f.write_str("dns nxdomain"),
+            Self::Dns { answer: Some(DnsAnswer::ServerFailure), .. } => f.write_str("dns servfail"),
+            Self::Dns { answer: Some(DnsAnswer::Timeout), .. } => f.write_str("dns timeout"),
+            Self::Dns { answer: Some(DnsAnswer::Address(address)), .. } => write!(f, "dns {address}"),
+            Self::DiskFull(path) => write!(f, "disk-full {path}"),
+            Self::DiskSlow { bytes: Some(bytes), .. } => write!(f, "disk-rate {}", sized(*bytes)),
+            Self::DiskSlow { operations, .. } => write!(f, "disk-iops {}", operations.unwrap_or_default()),
+            Self::Cpu(threads) => write!(f, "cpu {threads}"),
+            Self::Memory(Pressure::Bytes(bytes)) => write!(f, "memory {}", sized(*bytes)),
+            Self::Memory(Pressure::UpTo(share)) => write!(f, "memory {}", percent(*share)),
+            Self::Clock(seconds) => {
+                let sign = if *seconds < 0 { '-' } else { '+' };
+                write!(f, "clock {sign}{}", time(&Duration::from_secs(seconds.unsigned_abs())))
+            }
+            Self::Pause => f.write_str("pause"),
+            Self::Kill(signal) => write!(f, "kill {signal}"),
+            Self::NodeDown => f.write_str("node-down"),
+        }
+    }
+}
+
+/// Bytes in the largest unit that leaves a whole number.
+fn sized(bytes: u64) -> String {
+    let power = (bytes.trailing_zeros() / 10).min(3);
+    format!("{}{}", bytes >> (10 * power), ["", "k", "m", "g"][power as usize])
+}
+
+fn delay(from: &mut Reader, key: &str) -> Result<Option<Duration>, InvalidFault> {
+    match from.time(key)? {
+        Some(time) if time.is_zero() || time > LONGEST_DELAY => {
+            Err(InvalidFault::new(key, "it must be more than zero, and a minute at most"))
+        }
+        other => Ok(other),
+    }
+}
+
+fn dns_answer(text: &str) -> Result<DnsAnswer, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "nxdomain" => Ok(DnsAnswer::NoSuchName),
+        "servfail" => Ok(DnsAnswer::ServerFailure),
+        "timeout" => Ok(DnsAnswer::Timeout),
+        other => match other.parse() {
+            Ok(address) => Ok(DnsAnswer::Address(address)),
+            Err(_) => Err(format!("expected nxdomain, servfail, timeout or an address, not {text:?}")),
+        },
+    }
+}
+
+fn dns_name(text: &str) -> Result<String, String> {
+    let name = text.trim_end_matches('.').to_ascii_lowercase();
+    let plain = name.strip_prefix("*.").unwrap_or(&name);
+    let is_name =
+        !plain.is_empty() && plain.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    if is_name { Ok(name) } else { Err(format!("{text:?} is neither a name nor *.DOMAIN")) }
+}
+
+fn bytes(text: &str) -> Result<u64, String> {
+    match size::parse(text) {
+        Ok(bytes) if bytes < 1024 => Err(format!("{text} is less than 1k")),
+        other => other.map_err(|error| error.to_string()),
+    }
+}
+
+fn pressure(text: &str) -> Result<Pressure, String> {
+    if text.ends_with('%') { share(text).map(Pressure::UpTo) } else { bytes(text).map(Pressure::Bytes) }
+}
+
+fn offset(text: &str) -> Result<i64, String> {
+    /// Fifty years. A time before 1970 is an error to many programs.
+    const MOST: u64 = 50 * 365 * 24 * 3600;
+    let (sign, time) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
+    let time = duration::parse(time).map_err(|error| error.to_string())?;
+    match time.subsec_nanos() == 0 && (1..=MOST).contains(&time.as_secs()) {
+        true => Ok(sign * time.as_secs().cast_signed()),
+        false => Err(format!("{text} must be whole seconds, from one second to fifty years")),
+    }
+}
+
+fn signal(text: &str) -> Result<&'static str, String> {
+    let upper = text.to_ascii_uppercase();
+    let name = match upper.strip_prefix("SIG").unwrap_or(&upper) {
+        "TRUE" | "9" => "KILL",
+        "15" => "TERM",
+        name => name,
+    };
+    let known = SIGNALS.into_iter().find(|known| *known == name);
+    known.ok_or_else(|| format!("expected one of {}, not {text:?}", SIGNALS.join(", ")))
+}

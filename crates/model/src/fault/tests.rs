@@ -1,0 +1,101 @@
+use super::*;
+use std::time::Duration;
+
+/// The policy of `key value; key value`.
+fn policy(text: &str) -> Result<Policy, String> {
+    let mut settings = Settings::default();
+    for setting in text.split("; ") {
+        let (key, value) = setting.split_once(' ').unwrap_or((setting, "true"));
+        settings.0.entry(key.to_owned()).or_default().push(value.to_owned());
+    }
+    Policy::of(&settings).map_err(|error| error.to_string())
+}
+
+#[test]
+fn each_effect_is_printed_as_it_is_written() {
+    let effects = "latency 600ms, loss 0.5% in, duplicate 10%, reorder 25%, bandwidth 1.5mbit, cut, dns nxdomain, dns fd00::1, \
+        dns-delay 2s, disk-full /data, disk-rate 512k, disk-iops 20, cpu 2, memory 64m, memory 90%, clock -1h0m0s, pause, kill TERM";
+    for effect in effects.split(", ") {
+        let read = policy(&format!("target service=web; for 5s; {}", effect.trim_end_matches(" in")));
+        assert_eq!(read.unwrap().effect.to_string(), effect);
+    }
+}
+
+#[test]
+fn what_is_no_fault_is_refused_with_its_key() {
+    for (text, error) in [
+        ("target service=a; for 1s", "effect: there is none"),
+        ("target service=a; for 1s; cut; pause", "effect: a fault has one, not cut and pause"),
+        ("target service=a; cut", "for: a fault needs an end"),
+        ("target service=a; cut; for 1s; every 1m", "duration: a fault needs an end"),
+        ("target service=a; cut; for 2m; every 1m; duration 1h", "every: it is less"),
+        ("target service=a; cut; for 200h", "for: 200h is more than seven days"),
+        ("cut; for 1s", "target: there is none"),
+        ("target web; cut; for 1s", "target: \"web\" is no term"),
+        ("target address=10.0.0.1; cut; for 1s", "target: only a peer"),
+        ("target node=n; pause; for 1s", "target: a node can't have pause"),
+        ("target service=a; node-down; for 1s", "target: node-down takes only"),
+        ("target node=n; cut; peer service=a; for 1s", "peer: the peers of a node"),
+        ("target service=a; pause; for 1s; jitter 1ms", "jitter: it has no meaning for pause"),
+        ("target service=a; latency 1s; for 1s; direction out", "direction: it has no meaning"),
+        ("target service=a; latency 1ms; jitter 2ms; for 1s", "jitter: it is more"),
+        ("target service=a; loss 10; for 1s", "loss: \"10\" is no percentage"),
+        ("target service=a; loss NaN%; for 1s", "loss: \"NaN%\" is no percentage"),
+        ("target service=a; kill STOP; for 1s", "kill: expected one of"),
+        ("target service=a; cut; for 1s; max 0%", "max: nobody"),
+        ("target service=a; cut; for 1s; for 2s", "for: it takes one value"),
+        ("target service=a; cut; for 1s; probe https://a", "probe: expected http://"),
+        ("target service=a; cut; fr 1s", "fr: there is no such setting"),
+    ] {
+        let said = policy(text).unwrap_err();
+        assert!(said.starts_with(error), "{text}: {said}");
+    }
+}
+
+#[test]
+fn rounds_follow_each_other_until_the_end() {
+    let schedule = policy("target service=a; cut; after 5s; for 10s; every 1m; duration 65s; recovery 20s")
+        .unwrap()
+        .schedule;
+    for (age, moment, left) in [
+        (0, Moment::Before, 5),
+        (5, Moment::Round(1), 10),
+        (15, Moment::Between, 50),
+        (66, Moment::Round(2), 4),
+        (70, Moment::Recovery, 20),
+        (90, Moment::Over, 0),
+    ] {
+        assert_eq!(schedule.at(Duration::from_secs(age)), (moment, Duration::from_secs(left)), "{age}");
+    }
+}
+
+#[test]
+fn parts_of_a_group_are_rounded_up() {
+    let budget = policy("target service=a; cut; for 1s; max 7%; min-healthy 50%").unwrap().budget;
+    assert_eq!((budget.most(100), budget.most(3), budget.least(3)), (7, 1, 2));
+}
+
+#[test]
+fn single_values_need_no_list() {
+    let read: Settings = serde_json::from_str(r#"{"cut":true,"port":[80,"443"],"for":"1s"}"#).unwrap();
+    assert_eq!(serde_json::to_string(&read).unwrap(), r#"{"cut":["true"],"for":["1s"],"port":["80","443"]}"#);
+    assert!(
+        serde_json::from_str::<Settings>(r#"{"target":{"a":1}}"#)
+            .unwrap_err()
+            .to_string()
+            .starts_with("target:")
+    );
+}
+
+#[test]
+fn a_probe_may_ask_for_another_host() {
+    let probes =
+        policy("target service=a; cut; for 1s; probe http://[::1]/x?y shop.example; probe http://a:81")
+            .unwrap()
+            .probes;
+    assert_eq!(
+        (probes[0].server.as_str(), probes[0].name()),
+        ("[::1]:80", "http://shop.example/x?y".to_owned())
+    );
+    assert_eq!((probes[1].server.as_str(), probes[1].name()), ("a:81", "http://a:81/".to_owned()));
+}

@@ -1,0 +1,288 @@
+//! The choice of victims.
+//!
+//! A container is *whole* if it is healthy, and neither it nor its node is hit by any fault. Budgets count whole containers, as the
+//! disruption budgets of Kubernetes do. So faults share a budget with each other, and with real failures.
+
+use super::scene::{Host, Member, Scene};
+use super::{Stored, later};
+use gantry_model::digest::Digest;
+use gantry_model::fault::{EXEMPT_LABEL, Effect, Injection, Moment, Policy, Victim};
+use gantry_model::id::{ConfigId, NodeId};
+use gantry_model::subnet::Subnet;
+use jiff::Timestamp;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What should be done now.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Decision {
+    /// All injections that should exist, by node.
+    pub injections: BTreeMap<NodeId, Vec<Injection>>,
+    /// Why a fault hits nobody in its round, or lets somebody go.
+    pub held_back: Vec<(ConfigId, u64, String)>,
+    /// Rounds that must be in the store before their injections are sent, because these can't be taken back.
+    pub to_store: Vec<(ConfigId, u64)>,
+}
+
+/// A container or a node.
+#[derive(Clone, Copy)]
+struct Place<'s> {
+    host: &'s Host,
+    member: Option<&'s Member>,
+}
+
+impl<'s> Place<'s> {
+    fn key(self) -> &'s str {
+        self.member.map_or(self.host.id.as_str(), |member| &member.seen.id)
+    }
+
+    fn has(self, injection: &Injection) -> bool {
+        injection.victim.container.as_deref() == self.member.map(|member| member.seen.id.as_str())
+    }
+
+    fn of(host: &'s Host, injection: &Injection) -> Option<Self> {
+        let Some(id) = &injection.victim.container else { return Some(Self { host, member: None }) };
+        host.members
+            .iter()
+            .find(|member| member.seen.id == *id)
+            .map(|member| Self { host, member: Some(member) })
+    }
+}
+
+/// One fault in a round.
+struct Round<'f> {
+    fault: &'f Stored,
+    number: u64,
+    ends_at: Timestamp,
+}
+
+impl Round<'_> {
+    fn has(&self, injection: &Injection) -> bool {
+        injection.fault == self.fault.id && injection.round == self.number
+    }
+}
+
+/// The decision while it is made.
+struct Choice<'s> {
+    scene: &'s Scene,
+    /// The containers of each group.
+    groups: BTreeMap<&'s str, Vec<Place<'s>>>,
+    /// The effects on each container and node, by its id.
+    hit: BTreeMap<&'s str, Vec<&'s Effect>>,
+    decision: Decision,
+}
+
+/// Decides which injections should exist now.
+pub fn decide(scene: &Scene, faults: &[Stored], now: Timestamp) -> Decision {
+    let round = |fault| match Stored::at(fault, now) {
+        (Moment::Round(number), left) => Some(Round { fault, number, ends_at: later(now, left) }),
+        _ => None,
+    };
+    let rounds: Vec<Round<'_>> = faults.iter().filter_map(round).collect();
+    let mut choice =
+        Choice { scene, groups: BTreeMap::new(), hit: BTreeMap::new(), decision: Decision::default() };
+    for (host, member) in scene.members() {
+        let Some(group) = member.group() else { continue };
+        choice.groups.entry(group).or_default().push(Place { host, member: Some(member) });
+    }
+    rounds.iter().for_each(|round| choice.go_on(round));
+    rounds.iter().for_each(|round| choice.add(round));
+    choice.decision
+}
+
+impl<'s> Choice<'s> {
+    /// Keeps a fault's injections, unless too few containers are whole by now.
+    fn go_on(&mut self, round: &Round<'s>) {
+        let policy = &round.fault.policy;
+        for host in &self.scene.hosts {
+            let places = |all: &'s [Injection]| {
+                let own = all.iter().filter(|injection| round.has(injection));
+                own.filter_map(|injection| Place::of(host, injection)).collect::<Vec<_>>()
+            };
+            // A container that got a signal may take its time to end.
+            for place in places(&host.past).into_iter().filter(|_| policy.effect.is_once()) {
+                self.hit.entry(place.key()).or_default().push(&policy.effect);
+            }
+            for place in places(&host.injections) {
+                match self.keeps_enough(policy, place) {
+                    Ok(()) => self.inject(round, place),
+                    Err(why) => self.hold_back(round, format!("{} is let go: {why}", victim(place).name)),
+                }
+            }
+        }
+    }
+
+    /// Adds as many victims as the budget allows.
+    fn add(&mut self, round: &Round<'s>) {
+        let (fault, policy) = (round.fault, &round.fault.policy);
+        if policy.effect.is_once() && fault.last_round >= round.number {
+            return;
+        }
+        let had = |place: &Place<'_>| {
+            place.host.injections.iter().chain(&place.host.past).any(|one| round.has(one) && place.has(one))
+        };
+        let (had, mut places): (Vec<_>, Vec<_>) = self.targets(policy).into_iter().partition(had);
+        // Each round has another order, and every leader finds the same.
+        places.sort_by_cached_key(|place| {
+            Digest::of(format!("{}/{}/{}", fault.id, round.number, place.key()).as_bytes()).hex()
+        });
+        let (mut why, mut has_new) = (None, false);
+        for place in places {
+            match self.allows(policy, place) {
+                Ok(()) => {
+                    self.inject(round, place);
+                    has_new = true;
+                }
+                Err(reason) => why = why.or(Some(reason)),
+            }
+        }
+        if has_new && policy.effect.is_once() {
+            self.decision.to_store.push((fault.id.clone(), round.number));
+        }
+        if !has_new && had.is_empty() {
+            self.hold_back(round, why.unwrap_or_else(|| "nothing that runs fits the target".to_owned()));
+        }
+    }
+
+    fn targets(&self, policy: &Policy) -> Vec<Place<'s>> {
+        let (scene, target) = (self.scene, &policy.target);
+        if target.means_nodes() {
+            return scene
+                .hosts
+                .iter()
+                .filter(|host| host.fits(target))
+                .map(|host| Place { host, member: None })
+                .collect();
+        }
+        let members = scene.members().filter(|(host, member)| scene.fits(target, host, member));
+        members.map(|(host, member)| Place { host, member: Some(member) }).collect()
+    }
+
+    fn allows(&self, policy: &Policy, place: Place<'s>) -> Result<(), String> {
+        let (host, name) = (place.host, victim(place).name);
+        let is_exempt = match place.member {
+            Some(member) => self.scene.is_exempt(host, member),
+            None => {
+                host.labels.contains_key(EXEMPT_LABEL)
+                    || host.members.iter().any(|member| self.scene.is_exempt(host, member))
+            }
+        };
+        if is_exempt {
+            return Err(format!("{name} is protected by the label {EXEMPT_LABEL}"));
+        }
+        if !host.answers || place.member.is_some_and(|member| !member.seen.is_healthy) {
+            return Err(format!("{name} is not healthy"));
+        }
+        if let Some(other) =
+            self.hit.get(place.key()).into_iter().flatten().find(|other| other.excludes(&policy.effect))
+        {
+            return Err(format!("{name} has {other}, which excludes it"));
+        }
+        let peers = self.scene.peers(policy, host, place.member);
+        let needs_peers = policy.effect.direction().is_some() || policy.effect == Effect::NodeDown;
+        if needs_peers && peers.as_ref().is_some_and(Vec::is_empty) {
+            return Err(format!("{name} shares no network with a peer"));
+        }
+        let (group, size, whole) = self.count(policy, place, place);
+        let most = policy.budget.most(size);
+        if size - whole > most {
+            return Err(format!(
+                "{} of {size} of {group} would be hit or missing, and max is {most}",
+                size - whole
+            ));
+        }
+        if place.member.is_none() {
+            self.keeps_majority(policy, place, &peers.unwrap_or_default())?;
+        }
+        self.keeps_enough(policy, place)
+    }
+
+    /// The name and the size of the group of `one`, and how many of it are whole if `victim` is hit. Nodes, and containers outside
+    /// services, form a group with the other targets of their kind.
+    fn count(&self, policy: &Policy, one: Place<'s>, victim: Place<'s>) -> (&'s str, u64, u64) {
+        let alone;
+        let (name, places) = match one.member.map(Member::group) {
+            Some(Some(group)) => (group, &self.groups[group]),
+            kind => {
+                alone = self
+                    .targets(policy)
+                    .into_iter()
+                    .filter(|place| place.member.map(Member::group) == kind)
+                    .collect();
+                (if kind.is_some() { "the containers" } else { "the nodes" }, &alone)
+            }
+        };
+        let desired = self.scene.services.get(name).map_or(0, |service| service.desired);
+        let whole = places.iter().filter(|place| self.is_whole(**place, victim)).count() as u64;
+        (name, desired.max(places.len() as u64), whole)
+    }
+
+    fn is_whole(&self, place: Place<'_>, victim: Place<'_>) -> bool {
+        let is_hit = |key: &str| key == victim.key() || self.hit.contains_key(key);
+        place.host.answers
+            && place.member.is_none_or(|member| member.seen.is_healthy)
+            && !is_hit(place.key())
+            && !is_hit(place.host.id.as_str())
+    }
+
+    /// Checks `min-healthy`: for a container's group, or for each service on a node.
+    fn keeps_enough(&self, policy: &Policy, victim: Place<'s>) -> Result<(), String> {
+        let concerned: Vec<&Member> = match victim.member {
+            Some(member) => vec![member],
+            None => victim.host.members.iter().filter(|member| member.group().is_some()).collect(),
+        };
+        let mut seen = BTreeSet::new();
+        for member in concerned.into_iter().filter(|member| seen.insert(member.group())) {
+            let (group, size, whole) = self.count(policy, Place { member: Some(member), ..victim }, victim);
+            let least = policy.budget.least(size);
+            if whole < least {
+                return Err(format!(
+                    "{whole} of {size} of {group} would be healthy and untouched, and min-healthy is {least}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// No fault parts so many managers from the others that they can't decide any more.
+    fn keeps_majority(&self, policy: &Policy, victim: Place<'s>, peers: &[Subnet]) -> Result<(), String> {
+        let parts = match policy.effect {
+            Effect::Loss(share, _) => share >= 0.5,
+            ref other => matches!(other, Effect::Cut(_) | Effect::NodeDown),
+        };
+        let hosts = &self.scene.hosts;
+        let is_peer =
+            |host: &Host| host.addresses.iter().any(|ip| peers.iter().any(|peer| peer.contains(*ip)));
+        let managers = hosts.iter().filter(|host| host.is_manager).map(|host| Place { host, member: None });
+        let whole = managers.clone().filter(|place| self.is_whole(*place, victim)).count();
+        if parts && victim.host.is_manager && hosts.iter().any(is_peer) && whole * 2 <= managers.count() {
+            return Err(format!("the managers would lose their majority without {}", victim.host.name));
+        }
+        Ok(())
+    }
+
+    fn inject(&mut self, round: &Round<'s>, place: Place<'s>) {
+        let fault = round.fault;
+        self.hit.entry(place.key()).or_default().push(&fault.policy.effect);
+        self.decision.injections.entry(place.host.id.clone()).or_default().push(Injection {
+            fault: fault.id.clone(),
+            name: fault.spec.name.clone(),
+            settings: fault.spec.settings.clone(),
+            round: round.number,
+            victim: victim(place),
+            peers: self.scene.peers(&fault.policy, place.host, place.member),
+            ends_at: round.ends_at,
+            node: place.host.name.clone(),
+        });
+    }
+
+    fn hold_back(&mut self, round: &Round<'_>, why: String) {
+        self.decision.held_back.push((round.fault.id.clone(), round.number, why));
+    }
+}
+
+fn victim(place: Place<'_>) -> Victim {
+    match place.member {
+        Some(Member { seen, .. }) => Victim { container: Some(seen.id.clone()), name: seen.name.clone() },
+        None => Victim { container: None, name: format!("node {}", place.host.name) },
+    }
+}
