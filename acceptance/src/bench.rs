@@ -5,6 +5,7 @@ pub mod api;
 pub mod applications;
 pub mod build;
 pub mod burst;
+pub mod classes;
 pub mod day;
 pub mod dockerd;
 pub mod engine;

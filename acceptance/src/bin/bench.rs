@@ -2,8 +2,8 @@
 //! fail for being slow.
 
 use acceptance::bench::{
-    applications, build, burst, day, engine, functions, images, jobs, memory, network, plugins, rootless,
-    router, runtime, services, starts, switching, syslog,
+    applications, build, burst, classes, day, engine, functions, images, jobs, memory, network, plugins,
+    rootless, router, runtime, services, starts, switching, syslog,
 };
 use std::process::ExitCode;
 
@@ -18,6 +18,7 @@ const ALL: &[Bench] = &[
     ("build", build::run),
     ("applications", applications::run),
     ("network", network::run),
+    ("classes", classes::run),
     ("memory", memory::run),
     ("router", router::run),
     ("functions", functions::run),

@@ -2,6 +2,7 @@
 
 pub mod build;
 pub mod builder;
+pub mod class;
 pub mod cluster_data;
 pub mod completion;
 pub mod compose;
@@ -112,6 +113,9 @@ pub enum Command {
     /// Manage services of the cluster
     #[command(subcommand)]
     Service(service::Service),
+    /// Manage quality classes: what services are promised of network, disk, processors and memory
+    #[command(subcommand)]
+    Class(class::Class),
     /// Cause faults on purpose, and see what they do
     #[command(subcommand)]
     Fault(fault::Fault),
@@ -227,6 +231,7 @@ impl Command {
             Command::System(command) => command.run(context).await,
             Command::Swarm(command) => command.run(context).await,
             Command::Node(command) => command.run(context).await,
+            Command::Class(command) => command.run(context).await,
             Command::Fault(command) => command.run(context).await,
             Command::Job(command) => command.run(context).await,
             Command::Service(command) => command.run(context).await,

@@ -13,7 +13,7 @@ use crate::pull::Puller;
 use crate::routes::Locks;
 use crate::settings::Settings;
 use futures_util::{StreamExt, stream};
-use gantry_cluster::Cluster;
+use gantry_cluster::{Cluster, LocalNodeState};
 use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE};
 use gantry_engine::stats::Stats;
 use gantry_engine::{ContainerView, Engine};
@@ -135,6 +135,12 @@ impl Daemon {
         nodes.iter().find(|node| leads(node)).is_some_and(|leader| leader.id == self.cluster.info().node_id)
     }
 
+    /// Whether this node is in no cluster. Its first job, fault or class makes it a cluster of its own.
+    pub fn is_outside_clusters(&self) -> bool {
+        self.cluster.known_state().is_none()
+            && self.cluster.info().local_node_state == LocalNodeState::Inactive
+    }
+
     /// Number of images.
     pub fn image_count(&self) -> usize {
         self.images.list().len()
@@ -159,6 +165,10 @@ impl Daemon {
             Some(folder) => folder.trouble().iter().for_each(|text| need(false, text)),
             None => need(crate::host::forwarding(), "IPv4 forwarding is disabled"),
         }
+        need(
+            self.settings.isolation.link_rate.is_none() || self.networks.promisable_rate().is_some(),
+            "--network-rate has no effect: the daemon's log says why",
+        );
         collection::warning(self).iter().for_each(|text| need(false, text));
         self.settings.warnings.iter().for_each(|text| need(false, text));
         warnings

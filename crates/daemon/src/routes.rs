@@ -3,6 +3,7 @@
 mod alerts;
 mod applications;
 mod build;
+mod classes;
 mod collection;
 mod configs;
 mod connections;
@@ -62,6 +63,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(services::routes())
         .merge(tasks::routes())
         .merge(jobs::routes())
+        .merge(classes::routes())
         .merge(faults::routes())
         .merge(hosts::routes())
         .merge(secrets::routes())

@@ -397,11 +397,12 @@ async fn open_cluster(
     clients: mpsc::Sender<UnixStream>,
 ) -> Result<Cluster, StartError> {
     let Parts { engine, networks, front, puller, host, name } = parts;
+    let link = networks.promisable_rate().into_iter().flat_map(gantry_model::class::offers);
     let description = Description {
         hostname: name.to_owned(),
         host: host.clone(),
         labels: settings.labels.clone(),
-        resources: settings.isolation.resources.clone(),
+        resources: settings.isolation.resources.iter().cloned().chain(link).collect(),
     };
     let (networks, front, puller) = (Arc::clone(networks), Arc::clone(front), Arc::clone(puller));
     let run_logs = RunLogs::new(&settings.data_root);

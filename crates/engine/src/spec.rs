@@ -1,5 +1,6 @@
 //! Builds the OCI configuration of a container. This only decides, and changes nothing on the host.
 
+mod class;
 pub(crate) mod limits;
 mod mounts;
 pub(crate) mod security;
@@ -221,6 +222,7 @@ fn kernel_parameters(spec: &Spec, around: &Surroundings) -> BTreeMap<String, Str
 
 fn resources(spec: &Spec, around: &Surroundings) -> Result<oci::Resources> {
     let mut resources = limits::to_oci(&spec.resources)?;
+    class::apply(spec, around.cgroup_v2, &mut resources)?;
     if spec.security.privileged {
         resources.devices = defaults::privileged_device_rules();
         return Ok(resources);

@@ -242,7 +242,7 @@ impl Volumes {
 
     /// Whether a volume is only a folder of the engine.
     pub(crate) fn is_plain(&self, name: &str) -> bool {
-        self.get(name).is_ok_and(|volume| volume.driver == "local" && volume.options.is_empty())
+        self.get(name).is_ok_and(|volume| volume.driver == "local" && local::is_folder(&volume.options))
     }
 
     /// A volume by name.

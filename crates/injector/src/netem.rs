@@ -2,7 +2,7 @@
 
 use crate::packets::ROOM;
 use crate::{Hold, Result, failed};
-use gantry_linux::netlink::qdisc::{self, Netem};
+use gantry_linux::netlink::qdisc::{self, Discipline, Handle};
 use gantry_linux::netlink::{self, Socket};
 use gantry_linux::netns::NetNs;
 use gantry_model::fault::{Effect, Policy};
@@ -11,7 +11,7 @@ use gantry_model::fault::{Effect, Policy};
 pub struct Delay {
     socket: Socket,
     links: Vec<u32>,
-    handle: u16,
+    handle: Handle,
 }
 
 impl Delay {
@@ -22,8 +22,8 @@ impl Delay {
             return None;
         }
         let mut this = Self::find(network, handle).ok()?;
-        let netem = Netem { delay, jitter, room: ROOM };
-        let add = |link: &u32| this.socket.request(netem.add(*link, handle)).is_ok();
+        let netem = Discipline::Netem { delay, jitter, room: ROOM };
+        let add = |link: &u32| this.socket.request(netem.add(*link, Handle::ROOT, this.handle)).is_ok();
         if this.links.is_empty() || !this.links.iter().all(add) {
             // Those that were added go again.
             this.release().ok()?;
@@ -46,7 +46,7 @@ impl Delay {
         };
         let links =
             inner.iter().filter(|link| link.up && link.name != "lo").map(other_end).collect::<Option<_>>();
-        Ok(Self { socket, links: links.unwrap_or_default(), handle })
+        Ok(Self { socket, links: links.unwrap_or_default(), handle: Handle::new(handle, 0) })
     }
 }
 
@@ -57,7 +57,7 @@ impl Hold for Delay {
 
     fn release(&mut self) -> Result<()> {
         // The kernel refuses only where the link or this discipline is not there.
-        let all = self.links.iter().map(|link| qdisc::delete(*link, self.handle)).collect();
+        let all = self.links.iter().map(|link| qdisc::delete(*link, Handle::ROOT, self.handle)).collect();
         self.socket.batch(all).map(drop).map_err(failed("remove netem"))
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::{Hold, Result, failed};
 use gantry_linux::cgroup::{BlockLimits, Cgroup, Limits, Rate};
-use std::fs;
 
 /// A cgroup with limits.
 pub struct Throttle(Cgroup);
@@ -56,14 +55,6 @@ fn set(cgroup: &Cgroup, bytes: u64, operations: u64) -> Result<()> {
     outcome
 }
 
-/// The numbers of all whole disks that have a medium.
 fn disks() -> Result<Vec<(i64, i64)>> {
-    let number = |disk: fs::DirEntry| {
-        let read = |name: &str| fs::read_to_string(disk.path().join(name)).ok();
-        read("size").filter(|size| size.trim() != "0")?;
-        let text = read("dev")?;
-        let (major, minor) = text.trim().split_once(':')?;
-        Some((major.parse().ok()?, minor.parse().ok()?))
-    };
-    Ok(fs::read_dir("/sys/block").map_err(failed("list /sys/block"))?.flatten().filter_map(number).collect())
+    gantry_linux::cgroup::disks().map_err(failed("list the disks in /sys/block"))
 }

@@ -6,6 +6,7 @@
 
 mod details;
 mod devices;
+mod disks;
 mod error;
 mod folder;
 mod freezer;
@@ -24,6 +25,7 @@ use std::{
 use crate::pseudo_file;
 pub use details::{Counter, CpusetDetails, Details, Pressure, Stalls};
 pub use devices::{DeviceAccess, DeviceKind, DeviceRule};
+pub use disks::disks;
 pub use error::CgroupError;
 pub use folder::{Folder, open_folder};
 use folder::{collect_processes, create_folder, remove_tree};
@@ -389,6 +391,26 @@ impl Cgroup {
         let v1 = self.v1(controller).map(|folder| (folder.path.as_path(), Version::V1));
         let has = |folder: &&Folder| folder.controllers.iter().any(|name| name == controller);
         v1.or_else(|| self.unified().filter(has).map(|folder| (folder.path.as_path(), Version::V2)))
+    }
+
+    /// Lets each group above this one protect at least as much memory as its children do together. A group's `memory.low` counts only as
+    /// far as that of its parent goes (cgroup-v2.rst). Does nothing with v1.
+    pub fn pass_protection_up(&self) -> Result<(), CgroupError> {
+        let Some(folder) = self.unified().filter(|_| self.unified_has("memory")) else { return Ok(()) };
+        let low = |group: &Path| {
+            read(&group.join("memory.low")).map(|text| text.trim().parse().unwrap_or(u64::MAX))
+        };
+        for group in folder.path.ancestors().skip(1).take_while(|group| *group != folder.mount) {
+            let children = fs::read_dir(group).into_iter().flatten().flatten();
+            let sum = children.filter_map(|child| low(&child.path()).ok()).fold(0, u64::saturating_add);
+            if sum > low(group)? {
+                write(
+                    &group.join("memory.low"),
+                    &if sum == u64::MAX { "max".to_owned() } else { sum.to_string() },
+                )?;
+            }
+        }
+        Ok(())
     }
 
     /// Details that only `events` reports.

@@ -3,6 +3,7 @@
 //!
 //! This is the only crate with `unsafe`.
 
+mod bpf;
 pub mod capability;
 pub mod cgroup;
 pub mod clock;

@@ -8,6 +8,7 @@
 //! request, the receive buffer would overflow at about 100 objects.)
 
 pub mod address;
+pub mod classifier;
 pub mod link;
 mod message;
 pub mod neighbour;

@@ -52,17 +52,8 @@ pub struct FaultSpec {
 impl FaultSpec {
     /// Checks the name, and reads the settings.
     pub fn policy(&self) -> Result<Policy, InvalidFault> {
-        let name = self.name.as_bytes();
-        let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
-        let has_ends =
-            [name.first(), name.last()].iter().all(|end| end.is_some_and(u8::is_ascii_alphanumeric));
-        if name.len() > LONGEST_NAME || !has_ends || !name.iter().all(is_plain) {
-            let why = format!(
-                "{:?} is none: expected up to {LONGEST_NAME} letters, digits, `-`, `_` and `.`, with a letter or digit at each end",
-                self.name
-            );
-            return Err(InvalidFault::new("name", why));
-        }
+        crate::secret::check_short_name(&self.name, LONGEST_NAME)
+            .map_err(|why| InvalidFault::new("name", why))?;
         Policy::of(&self.settings)
     }
 }

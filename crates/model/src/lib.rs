@@ -7,6 +7,7 @@
 
 pub mod blank;
 pub mod build;
+pub mod class;
 pub mod container;
 pub mod digest;
 pub mod duration;

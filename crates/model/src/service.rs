@@ -199,6 +199,9 @@ pub struct TaskSpec {
     /// Log driver.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_driver: Option<LogDriver>,
+    /// The quality class. The managers set this from the label `gantry.class`.
+    #[serde(rename = "GantryClass", skip_serializing_if = "Option::is_none")]
+    pub class: Option<Box<crate::class::Class>>,
     /// A counter. Changing it replaces all tasks.
     #[serde(deserialize_with = "nullable")]
     pub force_update: u64,
@@ -208,6 +211,18 @@ pub struct TaskSpec {
     /// Whether the task runs only while its node has a lease. The managers set this from the label `gantry.singleton`.
     #[serde(rename = "GantrySingleton", skip_serializing_if = "is_zero")]
     pub singleton: bool,
+}
+
+impl TaskSpec {
+    /// What must be free on its node: its own reservations, and what its class promises.
+    pub fn reserved(&self) -> Option<TaskResources> {
+        let own = self.resources.reservations.clone();
+        let Some(class) = &self.class else { return own };
+        let mut all = own.unwrap_or_default();
+        all.memory_bytes = all.memory_bytes.max(class.memory_protection.cast_signed());
+        all.generic_resources.extend(class.reservations());
+        Some(all)
+    }
 }
 
 words! {

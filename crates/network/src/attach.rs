@@ -140,7 +140,7 @@ impl Networks {
         }
         self.join_plugins(&mut record, &mut planned)?;
         for plan in &planned {
-            self.plug(&netns, &mut socket, plan, &record.endpoints)?;
+            self.plug(&netns, &mut socket, plan, &record)?;
         }
         // The container's own settings come last. For a particular interface, they take precedence over those
         // of its network.
@@ -208,10 +208,15 @@ impl Networks {
         self.follow_table()
     }
 
-    /// Creates an endpoint. `all` are the sandbox's endpoints; one of them gives the default route of each
-    /// family.
-    fn plug(&self, netns: &NetNs, socket: &mut Socket, plan: &Planned, all: &[EndpointRecord]) -> Result<()> {
-        let endpoint = &plan.record.endpoint;
+    /// Creates an endpoint. One of the sandbox's endpoints gives the default route of each family.
+    fn plug(
+        &self,
+        netns: &NetNs,
+        socket: &mut Socket,
+        plan: &Planned,
+        sandbox: &SandboxRecord,
+    ) -> Result<()> {
+        let (endpoint, all) = (&plan.record.endpoint, &sandbox.endpoints);
         let parsed = Mac::parse(&endpoint.mac).unwrap_or_default();
         let addresses: Vec<Subnet> = endpoint.addresses.iter().map(|address| address.ip).collect();
         let mtu = match &plan.wiring {
@@ -237,6 +242,7 @@ impl Networks {
                 None
             }
         };
+        self.shaping.plug(&self.host, socket, &sandbox.spec.id, sandbox.spec.rates, &plan.record)?;
         if endpoint.address(IpFamily::V6).is_some() || plan.wanted.link_local.iter().any(IpAddr::is_ipv6) {
             netns.run(|| host::allow_ipv6(&endpoint.interface))??;
         }
@@ -346,7 +352,7 @@ impl Networks {
     fn wire_running(&self, netns: &NetNs, record: &SandboxRecord, planned: &Planned) -> Result<()> {
         self.ensure_overlay(planned)?;
         let mut socket = netns.run(Socket::route)?.map_err(kernel("of a sandbox"))?;
-        self.plug(netns, &mut socket, planned, &record.endpoints)?;
+        self.plug(netns, &mut socket, planned, record)?;
         set_default_routes(&mut socket, record)?;
         configure(netns, planned.sysctls())?;
         self.tell_names(&record.spec.id)?;
@@ -459,6 +465,7 @@ impl Networks {
             failure = self.forward_ports().err().or(failure);
         }
         failure = self.unplug(&record).err().or(failure);
+        failure = self.shaping.forget(&self.host, id).err().or(failure);
         failure = netns::delete(&self.store.netns(id)).err().map(NetworkError::from).or(failure);
         failure = self.store.forget_sandbox(id).err().or(failure);
         let addresses: Vec<IpAddr> = addresses_of(&record).map(|e| e.address).collect();

@@ -39,6 +39,15 @@ pub struct Apart {
     pub forwarder: Vec<OsString>,
 }
 
+/// What the node's link carries in each direction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LinkRate {
+    /// Its name; `None`: the uplink.
+    pub link: Option<String>,
+    /// Bits in a second.
+    pub rate: u64,
+}
+
 /// Configuration of [`crate::Networks`].
 #[derive(Debug, Clone)]
 pub struct NetworkConfig {
@@ -54,6 +63,8 @@ pub struct NetworkConfig {
     pub pools: Vec<AddressPool>,
     /// MTU of bridge networks; `None`: that of the uplink.
     pub mtu: Option<u32>,
+    /// The link of which parts can be promised.
+    pub link_rate: Option<LinkRate>,
     /// UDP port of VXLAN.
     pub vxlan_port: u16,
     /// UDP port of the control probes outside the tunnel, and of the probes inside.
@@ -89,6 +100,7 @@ impl NetworkConfig {
             },
             pools,
             mtu: None,
+            link_rate: None,
             vxlan_port: 4789,
             probe_port: 7946,
             table: "gantry".to_owned(),

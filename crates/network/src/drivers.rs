@@ -62,6 +62,11 @@ pub(crate) trait LocalNetwork: Debug + Send + Sync {
         None
     }
 
+    /// The link of the node on which it lies. Other networks may have the same.
+    fn parent_link(&self) -> Option<&str> {
+        None
+    }
+
     /// Refuses what the kernel of this node does not support.
     fn check(&self, _host: &Host) -> Result<()> {
         Ok(())

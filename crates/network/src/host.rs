@@ -185,6 +185,11 @@ impl Host {
 
     /// The MTU of the uplink: the link that has `address`, or else that of the default route.
     pub fn uplink_mtu(&self, address: Option<IpAddr>) -> Result<u32> {
+        Ok(self.uplink(address)?.map_or(1500, |link| link.mtu.clamp(576, 65535)))
+    }
+
+    /// The link with this address, or else that of the default route.
+    pub fn uplink(&self, address: Option<IpAddr>) -> Result<Option<Link>> {
         self.route("uplink", |socket| {
             let links = socket.links()?;
             let by_address = match address {
@@ -200,8 +205,7 @@ impl Host {
                     routes.into_iter().find(|route| route.prefix == 0 && !route.local).map(|route| route.link)
                 }
             };
-            let link = links.into_iter().find(|link| Some(link.index) == index && link.name != "lo");
-            Ok(link.map_or(1500, |link| link.mtu.clamp(576, 65535)))
+            Ok(links.into_iter().find(|link| Some(link.index) == index && link.name != "lo"))
         })
     }
 
@@ -275,10 +279,45 @@ impl Host {
         }
     }
 
-    /// Temporary name of a new bridge.
+    /// Creates the VLAN that a name such as `eth0.10` stands for. Returns `false` if the name stands for none. The link gets its
+    /// name and its alias in one step, as a bridge does.
+    pub fn add_vlan(&self, name: &str) -> Result<bool> {
+        let tagged = name.rsplit_once('.').and_then(|(parent, id)| Some((parent, id.parse::<u16>().ok()?)));
+        let Some((parent, id)) = tagged.filter(|(_, id)| (1..4095).contains(id)) else { return Ok(false) };
+        let Some(parent) = self.link(parent)? else { return Ok(false) };
+        let (draft, alias) = (self.draft(), self.vlan_alias());
+        let made = self.route(name, |socket| {
+            socket.delete_links(std::slice::from_ref(&draft))?;
+            match socket.request(NewLink::new(&draft, Kind::Vlan { parent: parent.index, id }).message()) {
+                Err(error) if error.errno() == Some(rustix::io::Errno::OPNOTSUPP) => return Ok(false),
+                other => other?,
+            }
+            let index = socket.link(&draft)?.map_or(0, |link| link.index);
+            let named = Change { up: Some(true), name: Some(name), alias: Some(&alias), ..Change::default() };
+            socket.request(change(index, named)).map(|()| true)
+        })?;
+        let lacks = || {
+            format!(
+                "create the parent link {name}: the kernel of this node has no VLANs: load its module (modprobe 8021q)"
+            )
+        };
+        if made { Ok(true) } else { Err(NetworkError::Refused(lacks())) }
+    }
+
+    /// The alias of the VLANs that were made for networks.
+    pub(crate) fn vlan_alias(&self) -> String {
+        format!("{}:vlan", self.table)
+    }
+
+    /// Temporary name of a new bridge or VLAN.
     fn draft(&self) -> String {
+        self.own_name("new")
+    }
+
+    /// A name for a link that no other engine has. The ending has three letters at most.
+    pub(crate) fn own_name(&self, ending: &str) -> String {
         let own: String = self.table.chars().filter(char::is_ascii_alphanumeric).take(11).collect();
-        format!("{own}-new")
+        format!("{own}-{ending}")
     }
 
     /// Removes the unfinished bridge of a killed process.

@@ -13,6 +13,7 @@
 //! | [`definition`], [`options`], [`ipam`], [`firewall`], [`text`], [`overlay::plan`], [`overlay::vip`] | decisions, pure |
 //! | [`host`], [`ports`], [`store`] | effects: netlink, host ports, files |
 //! | [`overlay`], [`overlay::mesh`] | cluster networks and the routing mesh |
+//! | `shaping` | promised and limited bandwidth |
 //! | [`probe`] | whether the tunnel carries packets to and from every other node |
 //! | [`doctor`] | what this node's kernel and settings lack |
 //! | [`dns`], [`resolver`] | names: the daemon's side, and the process that also answers without the daemon |
@@ -43,11 +44,12 @@ mod ports;
 pub mod probe;
 pub mod resolver;
 pub mod sandbox;
+mod shaping;
 mod spread;
 pub mod store;
 pub mod text;
 
-pub use config::{AddressPool, Apart, DefaultBridge, NetworkConfig};
+pub use config::{AddressPool, Apart, DefaultBridge, LinkRate, NetworkConfig};
 pub use error::{ErrorKind, NetworkError};
 pub use ipam::Kept;
 pub use local::Member;

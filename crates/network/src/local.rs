@@ -243,6 +243,15 @@ impl Networks {
         {
             tracing::warn!(link = own, %error, "the link of a removed network stays until the next start");
         }
+        let is_used =
+            |name| self.lock().networks.values().any(|other| other.driven.parent_link() == Some(name));
+        if let Some(parent) = local.driven.parent_link().filter(|name| !is_used(*name))
+            && let Ok(Some(link)) = self.host.link(parent)
+            && link.alias == self.host.vlan_alias()
+            && let Err(error) = self.host.delete_links(&[link.name])
+        {
+            tracing::warn!(link = parent, %error, "the VLAN of a removed network stays");
+        }
     }
 
     pub(crate) fn keep_networks(&self) -> Result<()> {

@@ -14,6 +14,7 @@ use crate::host::Host;
 use crate::ipam::Addresses;
 use crate::overlay::Overlay;
 use crate::ports::Ports;
+use crate::shaping::Shaping;
 use crate::store::{SandboxRecord, Store};
 use gantry_linux::netns::{self, NetNs};
 use gantry_model::network::Network;
@@ -32,6 +33,7 @@ pub struct Networks {
     pub(crate) forwarder: Option<crate::forwarder::Forwarder>,
     pub(crate) overlay: Overlay,
     pub(crate) probes: crate::probe::Probes,
+    pub(crate) shaping: Shaping,
     inner: Mutex<Inner>,
     /// The content of the node's nftables table. The lock is held while the table is derived and written, so
     /// that an older state never overwrites a newer one.
@@ -104,6 +106,7 @@ impl Networks {
             forwarder: crate::forwarder::Forwarder::new(&config),
             overlay: Overlay::new(&config),
             probes: crate::probe::Probes::default(),
+            shaping: Shaping::default(),
             config,
             store,
             host,
@@ -123,6 +126,11 @@ impl Networks {
     /// The configuration.
     pub fn config(&self) -> &NetworkConfig {
         &self.config
+    }
+
+    /// So many bits a second of the node's link can be promised in each direction.
+    pub fn promisable_rate(&self) -> Option<u64> {
+        self.shaping.promisable()
     }
 
     /// Ends processes that are useful only while this node has containers: the resolver, if there is no
@@ -145,6 +153,7 @@ impl Networks {
     pub fn take_down(&self) -> Result<()> {
         let mut failure = self.retain_sandboxes(|_| false).err();
         failure = self.withdraw_overlay().err().or(failure);
+        failure = self.shaping.take_down(&self.host, &[]).err().or(failure);
         let bridges: Vec<String> = {
             let mut inner = self.lock();
             let gone = std::mem::take(&mut inner.networks);
@@ -155,9 +164,10 @@ impl Networks {
         let links = self.host.route("links", |socket| socket.links());
         match links {
             Ok(links) => {
-                let own = links
-                    .iter()
-                    .filter(|link| link.alias.starts_with(&owned) && bridges.contains(&link.name));
+                let own = links.iter().filter(|link| {
+                    link.alias.starts_with(&owned) && bridges.contains(&link.name)
+                        || link.alias == self.host.vlan_alias()
+                });
                 let names: Vec<String> = own.map(|link| link.name.clone()).collect();
                 failure = self.host.delete_links(&names).err().or(failure);
             }
@@ -206,6 +216,18 @@ impl Networks {
             tracing::error!(
                 cause = crate::chain(&error),
                 "cluster networks are not whole; the next state is applied anew"
+            );
+        }
+        let sandboxes: Vec<SandboxRecord> = self.lock().sandboxes.values().cloned().collect();
+        if let Err(error) = self.shaping.open(
+            &self.host,
+            self.config.link_rate.as_ref(),
+            self.config.node_address,
+            &sandboxes,
+        ) {
+            tracing::error!(
+                cause = crate::chain(&error),
+                "--network-rate has no effect, and this node promises no bandwidth"
             );
         }
         self.refresh_table()?;

@@ -1,6 +1,7 @@
 //! A sandbox: the network namespace of one container, with its endpoints and published ports.
 
 use crate::ipam::Kept;
+use gantry_model::class::Rates;
 pub use gantry_model::endpoint::{Endpoint, EndpointAddress};
 use gantry_model::overlay::Transport;
 use gantry_model::several;
@@ -32,9 +33,16 @@ pub struct SandboxSpec {
     pub extra_hosts: Vec<(String, String)>,
     /// Kernel settings below `net.` for the namespace.
     pub sysctls: BTreeMap<String, String>,
+    /// What its class says about the network.
+    #[serde(skip_serializing_if = "has_no_class")]
+    pub rates: Rates,
     /// The user namespace to which it belongs, if that is not the node's. The path counts only while it is created.
     #[serde(skip)]
     pub owner: Option<PathBuf>,
+}
+
+fn has_no_class(rates: &Rates) -> bool {
+    *rates == Rates::default()
 }
 
 /// The request to connect a container to a network.

@@ -127,7 +127,7 @@ impl NodeLoad {
 
     fn count(&mut self, task: &Task, sign: i32) {
         if holds_resources(task) {
-            if let Some(reserved) = &task.spec.resources.reservations {
+            if let Some(reserved) = task.spec.reserved() {
                 self.nano_cpus =
                     self.nano_cpus.saturating_add(reserved.nano_cpus.saturating_mul(i64::from(sign)));
                 self.memory_bytes =
@@ -517,6 +517,5 @@ fn takes_otherwise(old: &Task, new: &Task) -> bool {
         || holds
             && (is_live(old) != is_live(new)
                 || old.host_ports != new.host_ports
-                || !old.spec.is_same(&new.spec)
-                    && old.spec.resources.reservations != new.spec.resources.reservations)
+                || !old.spec.is_same(&new.spec) && old.spec.reserved() != new.spec.reserved())
 }

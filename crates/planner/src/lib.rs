@@ -11,6 +11,7 @@
 //! | [`scale`] | how many tasks a service needs for what is asked of it |
 //! | [`schedule`] | times by the clock |
 //! | [`job`] | the runs of jobs |
+//! | [`class`] | quality classes, and the services that have them |
 //! | [`fault`] | whom faults on purpose hit, within their budgets; their reports |
 //! | [`lease`], [`clock`] | when a singleton has certainly stopped; what time it is when clocks differ |
 //! | [`silence`] | whether a silent node is dead |
@@ -19,6 +20,7 @@
 mod allocator;
 pub mod assignment;
 pub mod change;
+pub mod class;
 pub mod clock;
 pub mod constraint;
 mod draft;

@@ -21,7 +21,7 @@ pub(crate) use service::is_spread;
 pub use service::{returned_spec, service_spec, service_warnings};
 pub use swarm::swarm_spec;
 
-fn spec<T>(sentence: impl Into<String>) -> Result<T, Invalid> {
+pub(crate) fn spec<T>(sentence: impl Into<String>) -> Result<T, Invalid> {
     Err(Invalid::Spec(sentence.into()))
 }
 

@@ -6,7 +6,7 @@ use crate::{Outcome, build, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Kernel modules for quotas, bridges and the engine's rules, each after those on which it depends.
+/// Kernel modules for quotas, bridges, the engine's rules, faults and VLANs, each after those on which it depends.
 pub const MODULES: &[&str] = &[
     "fs/quota/quota_tree",
     "fs/quota/quota_v2",
@@ -30,6 +30,13 @@ pub const MODULES: &[&str] = &[
     "net/netfilter/nft_numgen",
     "net/netfilter/nft_redir",
     "net/netfilter/nft_hash",
+    "net/netfilter/nfnetlink_queue",
+    "net/netfilter/nft_queue",
+    "net/sched/sch_netem",
+    "net/802/garp",
+    "net/802/mrp",
+    "net/8021q/8021q",
+    "drivers/net/macvlan",
 ];
 
 /// What the engine calls, with the modes that Debian gives them.

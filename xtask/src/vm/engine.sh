@@ -30,6 +30,9 @@ quota() {
         gantry exec $name dd if=/dev/zero of=/first bs=1M count=6 2> /dev/null
         refused "$2" gantry exec $name dd if=/dev/zero of=/tmp/second bs=1M count=6
     done
+    gantry volume create -o size=8m small > /dev/null
+    run -v small:/small box dd if=/dev/zero of=/small/first bs=1M count=6 2> /dev/null
+    refused "$2" run -v small:/small box dd if=/dev/zero of=/small/second bs=1M count=6
     run box dd if=/dev/zero of=/free bs=1M count=20 2> /dev/null
 }
 a_quota_holds_on_ext4() { quota /ext4 "quota exceeded"; }
@@ -73,6 +76,58 @@ a_user_with_a_delegated_cgroup_has_limits() {
     gantry unpause box > /dev/null
 }
 
+# Repeats a command until it succeeds.
+soon() { for _ in $(seq 300); do "$@" > /dev/null 2>&1 && return; sleep 0.3; done; "$@"; }
+hit() { gantry fault report "$1" | grep "gets $2"; }
+# The least of three round trips to an address, in whole milliseconds.
+trip() { ping -c 3 -i 0.4 "$1" | sed -n 's|.* = \([0-9]*\).*|\1|p'; }
+
+latency_uses_netem_and_else_the_queue() {
+    daemon gantry daemon --data-root /ext4/faults
+    idle box
+    address=$(gantry inspect -f '{{.NetworkSettings.Networks.bridge.IPAddress}}' box)
+    gantry fault create first --target container=box --latency 200ms --for 10m > /dev/null
+    soon hit first "latency 200ms, by netem"
+    is $(($(trip "$address") / 20)) 10
+    gantry fault create second --target container=box --latency 100ms --for 10m > /dev/null
+    soon hit second "latency 100ms, by a queue"
+    is $(($(trip "$address") / 30)) 10
+    gantry fault stop second > /dev/null
+    kill -9 $(ps | awk '/gantry [i]njector/ { print $1 }')
+    soon sh -c "gantry fault report first | grep 'injector was killed'"
+    is $(($(trip "$address") / 20)) 0
+}
+
+a_class_reaches_cgroup_v2() {
+    daemon gantry daemon --data-root /ext4/classes
+    gantry class create own --memory-protection 16m --disk-rate 1m --cpu-shares 4096 > /dev/null
+    gantry service create -d --name own --no-resolve-image --label gantry.class=own box sleep 1000 > /dev/null
+    soon sh -c 'gantry ps | grep own'
+    group=/sys/fs/cgroup/gantry/$(gantry ps -q --no-trunc)
+    is "$(cat $group/memory.low /sys/fs/cgroup/gantry/memory.low | uniq)" 16777216
+    has "$(cat $group/io.max)" "rbps=1048576 wbps=1048576"
+    is $(($(cat $group/cpu.weight) / 200)) 1
+    gantry class update own --disk-latency 5ms > /dev/null 2>&1
+    if [ -e $group/io.latency ]; then
+        soon sh -c 'cat /sys/fs/cgroup/gantry/*/io.latency | grep target=5000'
+    else
+        echo "  this kernel has no io.latency"
+        soon sh -c 'gantry service ps --no-trunc own | grep io.latency'
+    fi
+    gantry service rm own > /dev/null
+}
+
+a_vlan_comes_and_goes_with_its_networks() {
+    daemon gantry daemon --data-root /ext4/vlan
+    for n in 1 2; do gantry network create -d macvlan --subnet 198.51.$n.0/24 -o parent=gantry0.7 lan$n > /dev/null; done
+    has "$(cat /proc/net/vlan/config)" "| 7  | gantry0"
+    has "$(gantry run --rm --network lan2 box cat /proc/net/dev)" eth0
+    gantry network rm lan1 > /dev/null
+    test -e /sys/class/net/gantry0.7
+    gantry network rm lan2 > /dev/null
+    test ! -e /sys/class/net/gantry0.7
+}
+
 selinux_keeps_containers_from_each_others_files() {
     mkdir -p /etc/selinux/targeted/contexts /ext4/own /ext4/both
     printf 'process = "system_u:system_r:gty_t:s0"\nfile = "system_u:object_r:plain_t:s0"\n' > /etc/selinux/targeted/contexts/lxc_contexts
@@ -95,6 +150,7 @@ selinux_keeps_containers_from_each_others_files() {
 }
 
 case $0 in
+*classes) checks="latency_uses_netem_and_else_the_queue a_class_reaches_cgroup_v2 a_vlan_comes_and_goes_with_its_networks" ;;
 *selinux) checks=selinux_keeps_containers_from_each_others_files ;;
 *) checks="a_quota_holds_on_ext4 a_quota_holds_on_xfs apparmor_confines_containers_and_their_execs a_user_with_a_delegated_cgroup_has_limits" ;;
 esac

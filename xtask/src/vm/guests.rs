@@ -98,6 +98,14 @@ pub const GUESTS: &[Guest] = &[
         limit: Duration::from_secs(600),
     },
     Guest {
+        name: "engine-classes",
+        programs: &[],
+        root: Root::Engine,
+        module: Module::None,
+        without: &[],
+        limit: Duration::from_secs(600),
+    },
+    Guest {
         name: "engine-selinux",
         programs: &[],
         root: Root::Engine,

@@ -63,6 +63,8 @@ pub enum Kind {
     Service,
     /// Service that is a job.
     Job,
+    /// Quality class.
+    Class,
     /// Fault on purpose.
     Fault,
     /// Task of the cluster.
@@ -106,6 +108,7 @@ pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) ->
         Kind::Node => Call::get(format!("/nodes/{}", segment(name))),
         Kind::Service => Call::get(format!("/services/{}", segment(name))),
         Kind::Job => Call::get(super::job::path(name, "")),
+        Kind::Class => Call::get(super::class::path(name)),
         Kind::Fault => Call::get(super::fault::path(name, "")),
         Kind::Task => Call::get(format!("/tasks/{}", segment(name))),
         Kind::Secret => Call::get(format!("/secrets/{}", segment(name))),

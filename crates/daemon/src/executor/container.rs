@@ -177,6 +177,7 @@ pub fn request(
             log: task.spec.log_driver.as_ref().map(log).unwrap_or_default(),
             init: spec.init,
             leased: task.spec.singleton,
+            class: task.spec.class.clone(),
             written: Written { mounts: written, ..host.written },
             ..host
         },

@@ -51,7 +51,7 @@ pub fn devices(share: &[GenericResource], devices: &[DeviceView]) -> Vec<String>
 /// The variables that tell a task of its share, as Docker's do.
 pub fn environment(share: &[GenericResource]) -> Vec<String> {
     let mut kinds: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for one in share {
+    for one in share.iter().filter(|one| !gantry_model::class::is_link(one.kind())) {
         kinds.entry(one.kind().to_uppercase()).or_default().push(one.value());
     }
     kinds.iter().map(|(kind, values)| format!("DOCKER_RESOURCE_{kind}={}", values.join(","))).collect()

@@ -4,7 +4,7 @@ use super::injections::note;
 use super::nodes::{Question, query};
 use crate::daemon::Daemon;
 use crate::http::ApiError;
-use gantry_cluster::{ErrorKind, LocalNodeState};
+use gantry_cluster::ErrorKind;
 use gantry_model::fault::{Entry, FaultSpec, Happening, Injection, Moment, Outcome, Report, STOPPED_LABEL};
 use gantry_model::id::ConfigId;
 use gantry_planner::State;
@@ -17,15 +17,9 @@ use std::time::Duration;
 /// How long a node may take.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Whether this node is in no cluster. It has no faults then, and its first one makes it a cluster of its own.
-fn is_outside(daemon: &Daemon) -> bool {
-    daemon.cluster.known_state().is_none()
-        && daemon.cluster.info().local_node_state == LocalNodeState::Inactive
-}
-
 /// All faults.
 pub async fn all(daemon: &Daemon) -> Result<Vec<Stored>, ApiError> {
-    if is_outside(daemon) {
+    if daemon.is_outside_clusters() {
         return Ok(Vec::new());
     }
     Ok(fault::all(&*daemon.cluster.state().await?))
@@ -195,7 +189,10 @@ pub async fn report(daemon: &Daemon, name: &str) -> Result<Report, ApiError> {
 pub async fn lasting(daemon: &Daemon) -> (Vec<Injection>, Vec<String>) {
     let Some(state) = daemon.cluster.known_state() else {
         let warning = format!("{} is no manager, and knows only its own", daemon.name);
-        return (daemon.injections.lasting(), Vec::from_iter((!is_outside(daemon)).then_some(warning)));
+        return (
+            daemon.injections.lasting(),
+            Vec::from_iter((!daemon.is_outside_clusters()).then_some(warning)),
+        );
     };
     let question =
         Question { method: Method::GET, target: "/gantry/injections/survey", patience: PATIENCE / 2 };

@@ -144,6 +144,7 @@ fn has_disk_limits(view: &ContainerView) -> bool {
         &own.blkio_device_write_iops,
     ];
     all.iter().any(|limits| !limits.is_empty())
+        || view.spec.class.as_ref().is_some_and(|class| class.disk_rate + class.disk_iops > 0)
 }
 
 /// Runs an injector to its end. Returns its last word, if it has said one.

@@ -8,7 +8,7 @@ use axum::extract::Path;
 use axum::routing::{get, post};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
-use gantry_cluster::{Cluster, LocalNodeState, LogMessage, LogMessages};
+use gantry_cluster::{Cluster, LogMessage, LogMessages};
 use gantry_model::id::TaskId;
 use gantry_model::job::{Job, JobAction, Run, RunId, RunState};
 use gantry_model::service::Service;
@@ -46,10 +46,7 @@ fn refused(error: Invalid) -> ApiError {
 
 async fn list(daemon: Shared, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
-    if daemon.cluster.known_state().is_none()
-        && daemon.cluster.info().local_node_state == LocalNodeState::Inactive
-    {
-        // Its first job makes it a cluster of its own.
+    if daemon.is_outside_clusters() {
         return stream::json(&Vec::<Job>::new());
     }
     let (state, now) = (daemon.cluster.state().await?, daemon.cluster.now());

@@ -92,6 +92,7 @@ The cluster
       --node-name NAME             Host name of this node in the cluster
       --default-addr ADDRESS       Address of this node for other nodes, when the user gives none
       --node-generic-resource KIND=NUMBER|NAME  What tasks can reserve here, repeatable (docs/devices.md)
+      --network-rate [LINK=]RATE   What the node's link carries, so that classes can promise parts of it (docs/classes.md)
       --cluster-heartbeat-ms MS    Pace of heartbeats and elections (for tests)
       --label KEY=VALUE            Label of this daemon, repeatable
 

@@ -3,6 +3,7 @@
 use super::{CGROUP_PARENT, Settings, SettingsError, bad, flag};
 use crate::rootless;
 use gantry_model::service::GenericResource;
+use gantry_network::LinkRate;
 use std::path::PathBuf;
 
 /// These settings.
@@ -10,6 +11,8 @@ use std::path::PathBuf;
 pub struct Isolation {
     /// Generic resources of this node.
     pub resources: Vec<GenericResource>,
+    /// The link of which tasks can reserve parts.
+    pub link_rate: Option<LinkRate>,
     /// Whose subordinate ids containers get: `default`, `user` or `user:group`.
     pub remap: Option<String>,
     /// Whether containers get labels, if the host has SELinux.
@@ -65,6 +68,16 @@ impl Isolation {
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "node-generic-resources" => value.split(',').try_for_each(|one| self.offer(name, one))?,
+            "network-rate" => {
+                let (link, rate) =
+                    value.split_once('=').map_or((None, value), |(link, rate)| (Some(link.to_owned()), rate));
+                let rate = gantry_model::rate::parse(rate).ok().filter(|rate| *rate >= 1_000_000);
+                self.link_rate = Some(LinkRate {
+                    link,
+                    rate: rate
+                        .ok_or_else(|| bad(name, value, "[LINK=]RATE from 1mbit on, such as 950mbit"))?,
+                });
+            }
             "selinux-enabled" => self.selinux = flag(name, value)?,
             "rootless" if self.is_rootless => {}
             "userns-remap" if self.is_rootless && !value.is_empty() => {

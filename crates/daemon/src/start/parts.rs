@@ -145,6 +145,7 @@ pub(super) fn network_config(settings: &Settings) -> Result<NetworkConfig, Start
         config.pools.extend(pools);
     }
     config.mtu = settings.mtu;
+    config.link_rate.clone_from(&settings.isolation.link_rate);
     config.vxlan_port = settings.vxlan_port.unwrap_or(config.vxlan_port);
     if let Some(table) = &settings.nft_table {
         config.table.clone_from(table);

@@ -109,7 +109,13 @@ impl Containers {
             record.confinement = this.confinement(&record.spec)?;
             record.rootfs = this.prepare_rootfs(&record)?;
             if let Some(bytes) = record.spec.disk_limit {
-                crate::quota::limit(&record.rootfs, bytes)?;
+                // overlayfs moves files from one to the other, which is possible only within a project.
+                crate::quota::limit(
+                    "--storage-opt size",
+                    &record.rootfs.upper,
+                    &[&record.rootfs.work],
+                    bytes,
+                )?;
             }
             this.make_folders(&mut record, files)?;
             fill(&mut record)?;

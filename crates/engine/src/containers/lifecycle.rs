@@ -135,8 +135,23 @@ impl Containers {
             tracing::error!(container = container.id.short(), error = error.whole(), "record a start");
         }
         self.adopt(container, launched);
+        self.protect_memory(container);
         self.directory.save_soon(container);
         self.directory.event(container, "start", &[]);
+    }
+
+    /// Makes the protection count that a container's class promises.
+    fn protect_memory(&self, container: &Container) {
+        if container.record().spec.class.as_ref().is_none_or(|class| class.memory_protection == 0) {
+            return;
+        }
+        let path = self.cgroup_of(container);
+        let failed = |error| crate::devices::cgroup_error(&path, &error);
+        if let Err(error) =
+            crate::devices::cgroup(&path).and_then(|cgroup| cgroup.pass_protection_up().map_err(failed))
+        {
+            tracing::warn!(container = container.id.short(), error = error.whole(), "protect memory");
+        }
     }
 
     /// Makes a running process the container's present run, with its exit watcher and health checks.

@@ -90,6 +90,7 @@ impl Containers {
             dns: self.dns_settings(record),
             extra_hosts: self.extra_hosts(record),
             sysctls: sysctls.map(|(key, value)| (key.clone(), value.clone())).collect(),
+            rates: record.spec.class.as_ref().map(|class| class.network).unwrap_or_default(),
             owner: None,
         })
     }

@@ -33,7 +33,7 @@ impl VolumeView {
     pub fn contents(&self) -> Contents {
         let mut folders = self.mountpoint.ancestors().take(2);
         let leads_away = folders.any(|folder| folder.is_symlink() || is_mount_point(folder));
-        if leads_away || self.driver != LOCAL || !self.options.is_empty() {
+        if leads_away || self.driver != LOCAL || !super::local::is_folder(&self.options) {
             return Contents::Elsewhere;
         }
         match std::fs::read_dir(&self.mountpoint).map(|mut entries| entries.next()) {

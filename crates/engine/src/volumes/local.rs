@@ -1,7 +1,7 @@
 //! The driver `local`: folders of this node, `<data>/volumes/<name>/_data`.
 //!
 //! With the options `type`, `device` and `o`, another file system is mounted on the folder while containers
-//! use it.
+//! use it. With `size`, the folder has a quota.
 //!
 //! After an engine has died, the next start resolves what it left:
 //!
@@ -25,6 +25,8 @@ use std::sync::{Arc, Mutex};
 
 /// Name of the file which marks that a volume is being filled.
 const FILLING: &str = "filling";
+
+const SIZE_IN_WORDS: &str = "the size of a volume";
 
 /// The driver for folders of this node.
 pub(super) struct Local {
@@ -50,9 +52,12 @@ impl Local {
 
 impl VolumeDriver for Local {
     fn check(&self, options: &Options) -> Result<()> {
+        if size(options)?.is_some() {
+            return crate::quota::check(SIZE_IN_WORDS, &self.context.config.data_dir);
+        }
         if let Some(key) = options.keys().find(|key| !matches!(key.as_str(), "type" | "o" | "device")) {
             return Err(parameter(format!(
-                "invalid option: \"{key}\"; the local driver knows type, o and device"
+                "invalid option: \"{key}\"; the local driver knows type, o, device and size"
             )));
         }
         if !options.is_empty() && !options.contains_key("device") {
@@ -61,9 +66,10 @@ impl VolumeDriver for Local {
         Ok(())
     }
 
-    fn create(&self, name: &str, _options: &Options) -> Result<()> {
+    fn create(&self, name: &str, options: &Options) -> Result<()> {
         let path = self.path(name);
-        std::fs::create_dir_all(&path).map_err(io("create volume folder", &path))
+        std::fs::create_dir_all(&path).map_err(io("create volume folder", &path))?;
+        size(options)?.map_or(Ok(()), |bytes| crate::quota::limit(SIZE_IN_WORDS, &path, &[], bytes))
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -72,8 +78,8 @@ impl VolumeDriver for Local {
 
     fn mount(&self, name: &str, options: &Options, user: &str) -> Result<Place> {
         let path = self.path(name);
-        if options.is_empty() {
-            return self.create(name, options).map(|()| Place::of(path));
+        if is_folder(options) {
+            return if path.is_dir() { Ok(()) } else { self.create(name, options) }.map(|()| Place::of(path));
         }
         let mut mounted = super::lock(&self.mounted);
         if !is_mount_point(&path) {
@@ -84,7 +90,7 @@ impl VolumeDriver for Local {
     }
 
     fn unmount(&self, name: &str, options: &Options, user: &str) -> Result<()> {
-        if options.is_empty() {
+        if is_folder(options) {
             return Ok(());
         }
         let (path, mut mounted) = (self.path(name), super::lock(&self.mounted));
@@ -150,6 +156,23 @@ impl VolumeDriver for Local {
             }
         }
         Ok(found)
+    }
+}
+
+/// Whether a volume with these options is only a folder of the engine.
+pub(super) fn is_folder(options: &Options) -> bool {
+    options.keys().all(|key| key == "size")
+}
+
+/// The quota that the options ask for.
+fn size(options: &Options) -> Result<Option<u64>> {
+    let Some(text) = options.get("size") else { return Ok(None) };
+    match gantry_model::size::parse(text) {
+        _ if !is_folder(options) => {
+            Err(parameter("the volume option size can't stand beside others; a tmpfs takes o=size=SIZE"))
+        }
+        Ok(0) => Err(parameter(format!("set {SIZE_IN_WORDS}: it must be more than zero"))),
+        other => other.map(Some).map_err(|error| parameter(format!("set {SIZE_IN_WORDS}: {error}"))),
     }
 }
 

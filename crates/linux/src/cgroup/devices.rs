@@ -7,6 +7,10 @@ use std::{
 };
 
 use super::CgroupError;
+use crate::bpf::{
+    AND_IMMEDIATE, Attributes, EXIT, Instruction, JUMP_EQUAL, JUMP_NOT_EQUAL, LOAD_WORD, MOV_IMMEDIATE,
+    MOV_REGISTER, SHIFT_RIGHT, bpf, instruction, load, words,
+};
 
 /// The kind of devices that a rule applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,30 +96,6 @@ impl DeviceRule {
         }
         text
     }
-}
-
-/// One eBPF instruction (linux/bpf.h, struct bpf_insn).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(C)]
-struct Instruction {
-    code: u8,
-    /// The destination register in the low four bits, and the source register in the high four.
-    registers: u8,
-    offset: i16,
-    immediate: i32,
-}
-
-const LOAD_WORD: u8 = 0x61;
-const MOV_REGISTER: u8 = 0xbf;
-const MOV_IMMEDIATE: u8 = 0xb7;
-const AND_IMMEDIATE: u8 = 0x57;
-const SHIFT_RIGHT: u8 = 0x77;
-const JUMP_NOT_EQUAL: u8 = 0x55;
-const JUMP_EQUAL: u8 = 0x15;
-const EXIT: u8 = 0x95;
-
-fn instruction(code: u8, destination: u8, source: u8, offset: i16, immediate: i32) -> Instruction {
-    Instruction { code, registers: destination | source << 4, offset, immediate }
 }
 
 /// The program. It has the type in r2, the access in r3, the major number in r4 and the minor number in r5.
@@ -205,7 +185,6 @@ fn assemble_rule(rule: &DeviceRule) -> Vec<Instruction> {
 }
 
 /// bpf(2) commands and numbers of linux/bpf.h.
-const BPF_PROG_LOAD: libc::c_int = 5;
 const BPF_PROG_ATTACH: libc::c_int = 8;
 const BPF_PROG_DETACH: libc::c_int = 9;
 const BPF_PROG_GET_FD_BY_ID: libc::c_int = 13;
@@ -213,33 +192,6 @@ const BPF_PROG_QUERY: libc::c_int = 16;
 const PROG_TYPE_CGROUP_DEVICE: u32 = 15;
 const ATTACH_CGROUP_DEVICE: u32 = 6;
 const ALLOW_MULTI: u32 = 2;
-
-/// The part of union bpf_attr that these commands use, as 64 bit words.
-#[repr(C)]
-struct Attributes([u64; 16]);
-
-fn bpf(command: libc::c_int, attributes: &mut Attributes) -> io::Result<i32> {
-    // SAFETY: the union may be shorter than the kernel's version, and its size is passed. Every pointer in it
-    // lives through the call (see the callers).
-    let result =
-        unsafe { libc::syscall(libc::SYS_bpf, command, &raw mut *attributes, size_of::<Attributes>()) };
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result as i32) }
-}
-
-fn words(low: u32, high: u32) -> u64 {
-    u64::from(low) | u64::from(high) << 32
-}
-
-fn load(program: &[Instruction]) -> io::Result<OwnedFd> {
-    let license = c"Apache-2.0";
-    let mut attributes = Attributes([0; 16]);
-    attributes.0[0] = words(PROG_TYPE_CGROUP_DEVICE, program.len() as u32);
-    attributes.0[1] = program.as_ptr() as u64;
-    attributes.0[2] = license.as_ptr() as u64;
-    let fd = bpf(BPF_PROG_LOAD, &mut attributes)?;
-    // SAFETY: BPF_PROG_LOAD answers with a new descriptor that nobody else owns.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd) })
-}
 
 fn attached(group: &OwnedFd) -> io::Result<Vec<u32>> {
     let mut ids = [0_u32; 64];
@@ -269,7 +221,7 @@ pub(super) fn attach(path: &Path, rules: &[DeviceRule]) -> Result<(), CgroupErro
     let fail = |source| CgroupError::DeviceFilter { path: path.to_owned(), source };
     let group = super::open_folder(path).map_err(fail)?;
     let old = attached(&group).map_err(fail)?;
-    let program = load(&assemble(rules)).map_err(fail)?;
+    let program = load(PROG_TYPE_CGROUP_DEVICE, &assemble(rules)).map_err(fail)?;
     let mut attributes = Attributes([0; 16]);
     attributes.0[0] = words(group.as_raw_fd() as u32, program.as_raw_fd() as u32);
     attributes.0[1] = words(ATTACH_CGROUP_DEVICE, ALLOW_MULTI);

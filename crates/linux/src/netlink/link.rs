@@ -114,6 +114,15 @@ pub enum Kind<'a> {
         /// Fragmentation of the outer packet.
         fragments: OuterFragments,
     },
+    /// A link that sends packets through its queueing discipline, and gives them back.
+    Ifb,
+    /// A VLAN of 802.1Q on a parent link.
+    Vlan {
+        /// Index of the parent.
+        parent: u32,
+        /// The tag.
+        id: u16,
+    },
     /// A macvlan on a parent link.
     Macvlan {
         /// Index of the parent.
@@ -174,7 +183,9 @@ impl<'a> NewLink<'a> {
         if let Some(netns) = self.netns {
             m.attr_u32(IFLA_NET_NS_FD, netns.as_raw_fd().cast_unsigned());
         }
-        if let Kind::Macvlan { parent, .. } | Kind::Ipvlan { parent, .. } = self.kind {
+        if let Kind::Macvlan { parent, .. } | Kind::Ipvlan { parent, .. } | Kind::Vlan { parent, .. } =
+            self.kind
+        {
             m.attr_u32(IFLA_LINK, parent);
         }
         m.nest(IFLA_LINKINFO, |m| self.kind.encode(m));
@@ -214,6 +225,15 @@ impl Kind<'_> {
                         .attr_u8(7, 0);
                     m.attr_u8(11, u8::from(proxy)).attr_be16(15, port);
                     m.attr_u8(29, if fragments == OuterFragments::Inherit { 2 } else { 0 });
+                });
+            }
+            Self::Ifb => {
+                m.attr_str(IFLA_INFO_KIND, "ifb");
+            }
+            Self::Vlan { id, .. } => {
+                // IFLA_VLAN_ID.
+                m.attr_str(IFLA_INFO_KIND, "vlan").nest(IFLA_INFO_DATA, |m| {
+                    m.attr_u16(1, id);
                 });
             }
             Self::Macvlan { mode, .. } => {

@@ -87,6 +87,9 @@ pub struct Spec {
     /// Its user namespace.
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub users: UserNamespace,
+    /// The quality class of its service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub class: Option<Box<crate::class::Class>>,
     /// The most bytes that it may write above its image.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_limit: Option<u64>,

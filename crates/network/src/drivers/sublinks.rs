@@ -139,6 +139,10 @@ impl LocalNetwork for Sublinks {
         self.own_parent.then_some(&self.parent)
     }
 
+    fn parent_link(&self) -> Option<&str> {
+        Some(&self.parent)
+    }
+
     fn check(&self, host: &Host) -> Result<()> {
         host.require(self.kind)
     }
@@ -150,6 +154,7 @@ impl LocalNetwork for Sublinks {
         }
         match host.link(&self.parent)? {
             Some(_) => Ok(()),
+            None if host.add_vlan(&self.parent)? => Ok(()),
             None => {
                 Err(NetworkError::Invalid(format!("parent link {} does not exist on this node", self.parent)))
             }

@@ -130,7 +130,7 @@ impl Going<'_, '_> {
             (state, None) if !state.is_terminal() => "its node does not answer",
             _ if !attempt.reason.is_empty() => return attempt,
             _ if self.run.state == RunState::Stopping => &self.run.reason,
-            _ if fitness == Fitness::Fit && task.spec.resources.reservations.is_some() => {
+            _ if fitness == Fitness::Fit && task.spec.reserved().is_some() => {
                 "a more urgent job needed its room"
             }
             _ => "it had to leave its node",

@@ -84,7 +84,7 @@ impl std::hash::Hash for Requirements {
 impl Requirements {
     /// The requirements of a task.
     pub fn of(task: &Task) -> Self {
-        let reserved = task.spec.resources.reservations.clone().unwrap_or_default();
+        let reserved = task.spec.reserved().unwrap_or_default();
         let placement = &task.spec.placement;
         let ports = task.host_ports.iter().filter(|port| port.published_port != 0);
         Self {

@@ -77,7 +77,11 @@ pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[Seen<'
         let more = said.split_off(NAMED).len();
         said.push(format!("{more} more are taken"));
     }
+    let missing = |one: &GenericResource| match gantry_model::class::is_link(one.kind()) {
+        true => format!("no node offers {} (start a daemon with --network-rate)", one.kind()),
+        false => format!("no node offers {}", one.kind()),
+    };
     let absent = wanted.iter().filter(|one| one.count() > 0 && !offers(one.kind()));
-    let said: Vec<String> = absent.map(|one| format!("no node offers {}", one.kind())).chain(said).collect();
+    let said: Vec<String> = absent.map(missing).chain(said).collect();
     if said.is_empty() { String::new() } else { format!(": {}", said.join(", ")) }
 }

@@ -24,7 +24,7 @@ pub struct Claims {
 }
 
 fn reserved(task: &Task) -> (i64, i64) {
-    task.spec.resources.reservations.as_ref().map_or((0, 0), |has| (has.nano_cpus, has.memory_bytes))
+    task.spec.reserved().map_or((0, 0), |has| (has.nano_cpus, has.memory_bytes))
 }
 
 /// How urgent a task is. Those of services go before all jobs.

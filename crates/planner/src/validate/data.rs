@@ -55,6 +55,7 @@ pub fn secret_remove(state: &State, secret: &Secret) -> Result<(), Invalid> {
 
 /// Checks that no service uses a config.
 pub fn config_remove(state: &State, config: &Config) -> Result<(), Invalid> {
+    crate::class::check_unused(state, config)?;
     let uses = |container: &ContainerSpec| container.configs.iter().any(|used| used.config_id == config.id);
     check_unused(state, "config", &config.spec.name, uses)
 }

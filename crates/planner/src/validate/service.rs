@@ -33,6 +33,7 @@ pub fn service_spec(
     check_mode(wanted.mode)?;
     check_labels(&wanted)?;
     job::check(state, &mut wanted)?;
+    crate::class::resolve(state, &mut wanted)?;
     // The networks stay where the client gave them, beside the template or in it, because it looks for them
     // there.
     wanted.networks = wanted.networks.filter(|networks| !networks.is_empty());

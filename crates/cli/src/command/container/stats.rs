@@ -8,6 +8,8 @@ use crate::json::At;
 use crate::table::{self, List, Shape};
 use crate::units;
 use clap::Args;
+use gantry_model::class::ClassUse;
+use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -104,25 +106,40 @@ async fn follow(client: Arc<Client>, name: String, latest: Latest) -> Result<()>
     Ok(())
 }
 
-fn list<'a>(samples: impl Iterator<Item = &'a Value>, whole: bool) -> List {
-    let mut list = List::new(
-        &[
-            ("CONTAINER ID", "ID"),
-            ("NAME", "Name"),
-            ("CPU %", "CPUPerc"),
-            ("MEM USAGE / LIMIT", "MemUsage"),
-            ("MEM %", "MemPerc"),
-            ("NET I/O", "NetIO"),
-            ("BLOCK I/O", "BlockIO"),
-            ("PIDS", "PIDs"),
-        ],
-        "ID",
-    )
-    .with_fields(&[("CONTAINER", "Container")]);
+/// What a container uses beside what its quality class says; `None` if it has none.
+pub fn class_use(sample: &Value) -> Option<ClassUse> {
+    ClassUse::deserialize(sample.get("gantry_class")?).ok()
+}
+
+/// The columns of classes are there only if a container has one.
+fn list<'a>(samples: impl Iterator<Item = &'a Value> + Clone, whole: bool) -> List {
+    let usual = [
+        ("CONTAINER ID", "ID"),
+        ("NAME", "Name"),
+        ("CPU %", "CPUPerc"),
+        ("MEM USAGE / LIMIT", "MemUsage"),
+        ("MEM %", "MemPerc"),
+        ("NET I/O", "NetIO"),
+        ("BLOCK I/O", "BlockIO"),
+        ("PIDS", "PIDs"),
+    ];
+    let has_classes = samples.clone().any(|sample| class_use(sample).is_some());
+    let columns = [&usual[..], if has_classes { &CLASS_COLUMNS } else { &[] }].concat();
+    let mut list = List::new(&columns, "ID").with_fields(&[("CONTAINER", "Container")]);
     for sample in samples {
-        list.push(row(sample, whole));
+        let of_class = has_classes.then(|| class_fields(class_use(sample)));
+        list.push(row(sample, whole).into_iter().chain(of_class.into_iter().flatten()));
     }
     list
+}
+
+/// The columns of [`class_fields`].
+pub const CLASS_COLUMNS: [(&str, &str); 2] = [("CLASS", "Class"), ("USED (PROMISED)", "ClassUse")];
+
+/// The name of a class, and the use of it.
+pub fn class_fields(used: Option<ClassUse>) -> [(&'static str, String); 2] {
+    let used = used.unwrap_or_default();
+    [("ClassUse", used.to_string()), ("Class", used.class.name)]
 }
 
 fn row(sample: &Value, whole: bool) -> Vec<(&'static str, String)> {

@@ -10,6 +10,7 @@ use gantry_api::stats::{
     ThrottlingData,
 };
 use gantry_engine::{ContainerView, Stats, stats as engine_stats};
+use gantry_model::class::{Class, ClassUse};
 use std::time::Duration;
 
 pub(super) async fn top(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
@@ -58,7 +59,35 @@ fn response(container: &ContainerView, now: &Stats, before: Option<&Stats>) -> S
         precpu_stats: before.map(|before| cpu(&before.cpu)).unwrap_or_default(),
         memory_stats: memory(&now.memory),
         networks: now.networks.iter().map(|(name, stats)| (name.clone(), network(stats))).collect(),
+        gantry_class: container.spec.class.as_ref().map(|class| class_use(class, now, before.unwrap_or(now))),
         ..StatsResponse::default()
+    }
+}
+
+/// What a container has used between two readings.
+fn class_use(class: &Class, now: &Stats, before: &Stats) -> ClassUse {
+    let seconds = now.read.duration_since(before.read).as_secs_f64().max(0.001);
+    let rate =
+        |count: &dyn Fn(&Stats) -> u64| (count(now).saturating_sub(count(before)) as f64 / seconds) as u64;
+    // A disk's limits count for each disk, and for reading and writing apart.
+    let of_disks = |counts: [fn(&engine_stats::BlkioEntry) -> u64; 2]| {
+        let of = |stats: &Stats, disk: (u64, u64), count: fn(&engine_stats::BlkioEntry) -> u64| {
+            stats.blkio.iter().find(|one| (one.major, one.minor) == disk).map_or(0, count)
+        };
+        let all = now
+            .blkio
+            .iter()
+            .flat_map(|disk| counts.map(|count| rate(&|stats| of(stats, (disk.major, disk.minor), count))));
+        all.max().unwrap_or(0)
+    };
+    ClassUse {
+        class: class.clone(),
+        inward: 8 * rate(&|stats| stats.networks.values().map(|link| link.rx_bytes).sum()),
+        outward: 8 * rate(&|stats| stats.networks.values().map(|link| link.tx_bytes).sum()),
+        disk_rate: of_disks([|disk| disk.read_bytes, |disk| disk.write_bytes]),
+        disk_iops: of_disks([|disk| disk.reads, |disk| disk.writes]),
+        cpus: rate(&|stats| stats.cpu.total) as f64 / 1e9,
+        memory: now.memory.in_use(),
     }
 }
 

@@ -42,12 +42,17 @@ impl Limits {
 
     /// The files that the caller specified directly.
     pub fn unified_settings(&self) -> Vec<Setting> {
-        let setting = |(file, value): (&String, &String)| Setting {
+        let setting = |(file, value): (&String, &str)| Setting {
             controller: file.split('.').next().unwrap_or_default().to_owned(),
-            choices: vec![(file.clone(), value.clone())],
+            choices: vec![(file.clone(), value.to_owned())],
             absence: Absence::Error,
         };
-        self.unified.iter().map(setting).collect()
+        // Files with a line for each device take one line at a time.
+        let lines = self
+            .unified
+            .iter()
+            .flat_map(|(file, value)| value.trim_end().split('\n').map(move |line| (file, line)));
+        lines.map(setting).collect()
     }
 
     /// v2 limits swap alone, while the specification limits memory and swap together.

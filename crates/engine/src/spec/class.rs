@@ -1,0 +1,57 @@
+//! What a quality class asks of a container's cgroup. Its network is the sandbox's matter.
+
+use crate::error::{Result, io, parameter};
+use gantry_model::container::{NetworkMode, Spec};
+use gantry_runtime::oci;
+
+/// Adds the class to the limits. What the container says itself about shares or a disk counts.
+pub(super) fn apply(spec: &Spec, has_v2: bool, resources: &mut oci::Resources) -> Result<()> {
+    let Some(class) = &spec.class else { return Ok(()) };
+    if class.network.has_numbers() && matches!(spec.network, NetworkMode::Host | NetworkMode::Container(_)) {
+        return Err(parameter(format!(
+            "class {} has rates, and this container has no network of its own",
+            class.name
+        )));
+    }
+    if class.cpu_shares > 0 {
+        resources.cpu.get_or_insert_default().shares.get_or_insert(class.cpu_shares);
+    }
+    // cgroup v1 can't protect memory: above its soft limit, a group is even reclaimed first.
+    if class.memory_protection > 0 && has_v2 {
+        let low = resources.memory.get_or_insert_default().reservation.get_or_insert(0);
+        *low = class.memory_protection.cast_signed().max(*low);
+    }
+    if (class.disk_rate, class.disk_iops, class.disk_latency) == (0, 0, 0) {
+        return Ok(());
+    }
+    let disks = gantry_linux::cgroup::disks().map_err(io("list the disks in", "/sys/block"))?;
+    let block = resources.block_io.get_or_insert_default();
+    for (limits, rate) in [
+        (&mut block.throttle_read_bps_device, class.disk_rate),
+        (&mut block.throttle_write_bps_device, class.disk_rate),
+        (&mut block.throttle_read_iops_device, class.disk_iops),
+        (&mut block.throttle_write_iops_device, class.disk_iops),
+    ] {
+        // A later entry for the same disk replaces an earlier one.
+        limits.splice(
+            ..0,
+            disks.iter().filter(|_| rate > 0).map(|&(major, minor)| oci::ThrottleDevice {
+                major,
+                minor,
+                rate,
+            }),
+        );
+    }
+    if class.disk_latency > 0 {
+        if !has_v2 {
+            return Err(parameter(format!(
+                "class {}: disk-latency needs cgroup v2, and this node has v1",
+                class.name
+            )));
+        }
+        let lines =
+            disks.iter().map(|(major, minor)| format!("{major}:{minor} target={}", class.disk_latency));
+        resources.unified.insert("io.latency".to_owned(), lines.collect::<Vec<_>>().join("\n"));
+    }
+    Ok(())
+}

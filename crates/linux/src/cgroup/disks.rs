@@ -1,0 +1,15 @@
+//! The disks for which a group can have limits.
+
+use std::{fs, io};
+
+/// The major and minor numbers of all whole disks that have a medium.
+pub fn disks() -> io::Result<Vec<(i64, i64)>> {
+    let number = |disk: fs::DirEntry| {
+        let read = |name: &str| fs::read_to_string(disk.path().join(name)).ok();
+        read("size").filter(|size| size.trim() != "0")?;
+        let text = read("dev")?;
+        let (major, minor) = text.trim().split_once(':')?;
+        Some((major.parse().ok()?, minor.parse().ok()?))
+    };
+    Ok(fs::read_dir("/sys/block")?.flatten().filter_map(number).collect())
+}
