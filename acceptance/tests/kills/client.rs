@@ -343,6 +343,14 @@ impl Client {
                 wrong.push(format!("container {name} was told to be running={told} and is running={found}"));
             }
             known.running = running;
+            let mounts = containers.get(name).and_then(|found| found["Mounts"].as_array());
+            if mounts.is_some_and(|mounts| !mounts.iter().any(|mount| mount["Name"] == *known.volume)) {
+                wrong.push(format!(
+                    "container {name} should have volume {}: {:?}",
+                    known.volume,
+                    containers.get(name)
+                ));
+            }
         }
         for (name, known) in &mut self.volumes {
             let Some(found) = volumes.get(name) else { continue };

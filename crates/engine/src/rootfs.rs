@@ -7,13 +7,14 @@ use crate::error::{Error, Result, io};
 use crate::record::Rootfs;
 use gantry_images::changes::look_up;
 use gantry_linux::mount::{Detached, MountError};
+use gantry_linux::namespace::{self, Namespaces};
 use gantry_linux::root::{Links, Root};
 use gantry_linux::user::{self, Identity};
 use gantry_linux::userns::Shift;
 use gantry_model::container::{MountSource as Source, clean_path};
 use rustix::fs::{FileType, Stat};
 use std::io::Read;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 /// The longest passwd or group file that is read.
@@ -34,13 +35,20 @@ pub(crate) struct Place {
     pub writable: bool,
     /// How the container sees the owners of the files there, if not as they are.
     pub shift: Option<Shift>,
+    /// The mount namespace of the container's process, if the root is its own.
+    namespace: Option<OwnedFd>,
     /// Keeps a volume mounted. It is dropped after the root.
     _visit: Option<Box<dyn std::any::Any + Send + Sync>>,
 }
 
 impl Place {
     pub fn new(root: Root, path: impl Into<PathBuf>, writable: bool) -> Self {
-        Self { root, path: path.into(), writable, shift: None, _visit: None }
+        Self { root, path: path.into(), writable, shift: None, namespace: None, _visit: None }
+    }
+
+    /// Whether it was found through the container's process, and so needs no mounts of its own.
+    pub fn is_of_process(&self) -> bool {
+        self.namespace.is_some()
     }
 }
 
@@ -74,21 +82,24 @@ pub(crate) fn root_of(mount: &Detached) -> Result<Root> {
     Ok(Root::from_fd(fd, "/"))
 }
 
-/// The root of a running container as its own process sees it, including mounts.
-fn running_root(container: &Container) -> Result<Option<Root>> {
+/// The root of a running container as its own process sees it, including mounts. It stays whole if the process ends.
+fn running_root(container: &Container) -> Result<Option<Place>> {
     let Some(run) = container.run() else { return Ok(None) };
-    let path = PathBuf::from(format!("/proc/{}/root", run.pid));
-    let root = match Root::open(&path) {
-        Ok(root) => root,
-        // It has just ended.
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error.into()),
+    let open = || -> std::io::Result<Place> {
+        // A namespace without users loses its mounts. Paths would then lead to the folders beneath the mount points.
+        let namespace = Some(namespace::of_process(run.pid, Namespaces::MOUNT)?);
+        let root = Root::open(format!("/proc/{}/root", run.pid))?;
+        Ok(Place { shift: Shift::of_process(run.pid)?, namespace, ..Place::new(root, "/", false) })
     };
-    // The pid may belong to another process by now. If the container's process is still alive, the root was
-    // its own.
-    match gantry_linux::process::signal(run.pidfd.as_fd(), 0) {
-        Ok(()) => Ok(Some(root)),
-        Err(_) => Ok(None),
+    let opened = open();
+    // The pid may belong to another process by now. If the container's process is still there, all this was its own.
+    if gantry_linux::process::signal(run.pidfd.as_fd(), 0).is_err() {
+        return Ok(None);
+    }
+    match opened {
+        // It is just ending.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some).map_err(io("open the root of", container.id.short())),
     }
 }
 
@@ -102,12 +113,9 @@ pub(crate) fn place<V: Send + Sync + 'static>(
     volume: impl Fn(&str) -> Result<(Root, V)>,
 ) -> Result<Place> {
     let read_only = container.record().spec.security.readonly_rootfs;
-    // This comes first: if the root is found after it, the pid was the container's.
-    let shift = container.run().map(|run| Shift::of_process(run.pid));
-    if let (Some(shift), Some(root)) = (shift, running_root(container)?) {
-        let shift = shift.map_err(io("read the id maps of", container.id.short()))?;
-        let on_mount = below_mount(container, path).is_some();
-        return Ok(Place { shift, ..Place::new(root, path, on_mount || !read_only) });
+    if let Some(place) = running_root(container)? {
+        let writable = below_mount(container, path).is_some() || !read_only;
+        return Ok(Place { path: path.into(), writable, ..place });
     }
     if let Some((mount, rest)) = below_mount(container, path) {
         return match &mount.source {
@@ -179,8 +187,8 @@ pub(crate) fn identity(rootfs: &Rootfs, user: &str, groups: &[String]) -> Result
 
 /// The identity of a process in a running container.
 pub(crate) fn identity_in(container: &Container, user: &str, groups: &[String]) -> Result<Identity> {
-    let root = running_root(container)?.ok_or_else(|| Error::NotRunning(container.id.to_string()))?;
-    user::resolve(&root, user, groups)
+    let place = running_root(container)?.ok_or_else(|| Error::NotRunning(container.id.to_string()))?;
+    user::resolve(&place.root, user, groups)
         .map_err(|error| Error::ExecStart { message: error.to_string(), exit_code: 126 })
 }
 

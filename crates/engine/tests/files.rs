@@ -9,7 +9,7 @@ use harness::{command, no_network, on_node, refused, request, sh, until};
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 fn with(change: impl FnOnce(&mut HostConfig)) -> HostConfig {
     let mut host = no_network();
@@ -314,6 +314,33 @@ fn tarball(entries: &[(&str, &str)]) -> ArchiveReader {
         tar.append_data(&mut header, name, text.as_bytes()).unwrap();
     }
     Box::new(std::io::Cursor::new(tar.into_inner().unwrap()))
+}
+
+#[test]
+fn a_copy_reaches_the_volume_although_the_container_ends_meanwhile() {
+    on_node(|node| async move {
+        let host = with(|h| h.binds = vec!["late:/vol".into()]);
+        let id = node.run("ending", sh("while ! test -e /vol/first; do sleep 0.02; done"), host).await;
+        let mut archive = Vec::new();
+        tarball(&[("vol/first", "1"), ("tmp/between", "2"), ("vol/last", "3")])
+            .read_to_end(&mut archive)
+            .await
+            .unwrap();
+        let (mut sender, receiver) = tokio::io::duplex(archive.len());
+        let feed = async {
+            // An entry has two blocks.
+            let (first, rest) = archive.split_at(1024);
+            sender.write_all(first).await.unwrap();
+            node.ended(&id).await;
+            sender.write_all(rest).await.unwrap();
+            drop(sender);
+        };
+        let copy = node.engine.containers.archive_put(&id, "/", Box::new(receiver), true, false);
+        tokio::join!(copy, feed).0.unwrap();
+        let volume = node.engine.volumes.get("late").unwrap().mountpoint;
+        assert_eq!(std::fs::read_to_string(std::path::Path::new(&volume).join("last")).unwrap(), "3");
+        node
+    });
 }
 
 #[test]

@@ -96,10 +96,17 @@ impl Containers {
         });
         let (this, owner) = (self.clone(), Arc::clone(&container));
         let (path, reference) = (path.to_owned(), reference.to_owned());
-        // A stopped container must not start while its layers are mounted for writing.
-        let operation = if container.run().is_none() { Some(container.operation.lock().await) } else { None };
-        let unpacked = blocking("unpacking an archive", move || {
+        // The container must not start while its layers are mounted for writing. Only the place tells whether they are,
+        // because a process may end at any moment.
+        let operation = container.operation.lock().await;
+        let (free, is_freed) = tokio::sync::oneshot::channel();
+        let locked = async move { is_freed.await.is_err().then_some(operation) };
+        let unpacking = blocking("unpacking an archive", move || {
             let place = this.place(&owner, &path, Access::Write)?;
+            if place.is_of_process() {
+                // Nobody listens if the client has gone.
+                let _ = free.send(());
+            }
             if !place.writable {
                 return Err(Error::Forbidden("container rootfs is marked read-only".to_owned()));
             }
@@ -110,8 +117,8 @@ impl Containers {
                 Some(shift) => shift.as_root(unpack).map_err(io("take the container's ids for", &path))?,
                 None => unpack(),
             }
-        })
-        .await;
+        });
+        let (unpacked, operation) = tokio::join!(unpacking, locked);
         drop(operation);
         let fed = feeding.await;
         unpacked?;
