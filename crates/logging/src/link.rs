@@ -3,8 +3,10 @@
 use crate::error::Result;
 use crate::line::Batch;
 use gantry_images::client::Trust;
+use rustix::io::Errno;
+use rustix::net::{MMsgHdr, SendAncillaryBuffer, SendFlags};
 use std::fmt;
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
@@ -19,6 +21,8 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 /// The places of the machine's own syslog.
 const LOCAL: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
+/// The most datagrams of one call. It keeps its thread for about a millisecond.
+const TOGETHER: usize = 256;
 
 /// A host and a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -168,16 +172,15 @@ impl Link {
     /// Sends messages. Returns how many of them are too large for a datagram.
     pub async fn send(&mut self, batch: &Batch) -> io::Result<u64> {
         let mut too_large = 0;
-        for message in batch.messages() {
+        let sent = if let Link::Udp(socket) = self { send_together(socket, batch).await? } else { 0 };
+        for message in batch.messages().skip(sent) {
             let sent = match self {
                 Link::Stream(stream) => return stream.send(&batch.bytes).await.map(|()| 0),
                 Link::Udp(socket) => socket.send(message).await,
                 Link::Unixgram(socket) => socket.send(message).await,
             };
             match sent {
-                Err(error) if error.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error()) => {
-                    too_large += 1
-                }
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::MSGSIZE) => too_large += 1,
                 other => drop(other?),
             }
         }
@@ -185,6 +188,28 @@ impl Link {
         let refusal = if let Link::Udp(socket) = self { socket.take_error()? } else { None };
         refusal.map_or(Ok(too_large), Err)
     }
+}
+
+/// Sends the first messages of a batch, many with each call, and returns how many. It stops at the first one that makes trouble.
+/// The rest must go one by one, because such a call does not tell an error after its first message (sendmmsg(2), BUGS).
+async fn send_together(socket: &UdpSocket, batch: &Batch) -> io::Result<usize> {
+    let (messages, mut sent) = (batch.messages().map(IoSlice::new).collect::<Vec<_>>(), 0);
+    for group in messages.chunks(TOGETHER) {
+        match send_group(socket, group) {
+            Ok(count) if count == group.len() => sent += count,
+            Ok(count) => return Ok(sent + count),
+            Err(Errno::AGAIN | Errno::MSGSIZE | Errno::INTR) => break,
+            Err(error) => return Err(error.into()),
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(sent)
+}
+
+fn send_group(socket: &UdpSocket, group: &[IoSlice<'_>]) -> rustix::io::Result<usize> {
+    let mut controls: Vec<_> = group.iter().map(|_| SendAncillaryBuffer::default()).collect();
+    let headers = group.chunks(1).zip(&mut controls).map(|(message, control)| MMsgHdr::new(message, control));
+    rustix::net::sendmmsg(socket, &mut headers.collect::<Vec<_>>(), SendFlags::empty())
 }
 
 /// What bytes go over.
@@ -248,5 +273,54 @@ impl Stream {
         // One that talks all the time must not keep us busy.
         tokio::time::sleep(time).await;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(messages: &[Vec<u8>]) -> Batch {
+        let mut batch = Batch::default();
+        for message in messages {
+            batch.put(&[message]);
+            batch.end();
+        }
+        batch
+    }
+
+    async fn pair() -> (Link, UdpSocket) {
+        let receiver = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let host = Host("127.0.0.1".to_owned(), receiver.local_addr().unwrap().port());
+        (Address::Udp(host).connect().await.unwrap(), receiver)
+    }
+
+    /// Needs root for the receiver's buffer.
+    #[tokio::test]
+    async fn each_datagram_arrives_once_and_in_order_around_one_that_is_too_large() {
+        for place in [0, 7, TOGETHER, TOGETHER + 7] {
+            let (mut link, receiver) = pair().await;
+            rustix::net::sockopt::set_socket_recv_buffer_size_force(&receiver, 4 << 20).unwrap();
+            let mut messages: Vec<_> =
+                (0..2 * TOGETHER).map(|number| number.to_string().into_bytes()).collect();
+            messages[place] = vec![0; 70_000];
+            assert_eq!(link.send(&batch(&messages)).await.unwrap(), 1);
+            messages.remove(place);
+            let mut buffer = [0; 16];
+            for message in messages {
+                let length = tokio::time::timeout(Duration::from_secs(20), receiver.recv(&mut buffer)).await;
+                assert_eq!(buffer[..length.unwrap().unwrap()], message);
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_closed_port_fails_a_batch_of_any_length() {
+        for count in [1, 2, 3, TOGETHER, TOGETHER + 1] {
+            let (mut link, receiver) = pair().await;
+            drop(receiver);
+            let error = link.send(&batch(&vec![b"line".to_vec(); count])).await.unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused, "{count}");
+        }
     }
 }

@@ -157,13 +157,25 @@ impl JsonFile {
     }
 }
 
+/// For each byte, whether it stands for itself in a record. Each byte of a container's output is looked up here.
+static IS_PLAIN: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], b' ');
+    while byte <= b'~' {
+        table[byte as usize] = !matches!(byte, b'"' | b'\\' | b'<' | b'>' | b'&');
+        byte += 1;
+    }
+    table
+};
+
 /// Escapes like Docker's encoder: control characters, quotes, `<>&`, and the two line separators of
 /// JavaScript. Invalid UTF-8 becomes the replacement character.
 fn escape(text: &[u8], out: &mut Vec<u8>) {
     // Most lines need nothing but the escape of their newline.
-    let is_plain =
-        |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\' | b'<' | b'>' | b'&');
-    let (plain, text) = text.split_at(text.iter().position(|byte| !is_plain(byte)).unwrap_or(text.len()));
+    let (mut length, end) = (0, text.len());
+    while length < end && IS_PLAIN[text[length] as usize] {
+        length += 1;
+    }
+    let (plain, text) = text.split_at(length);
     out.extend_from_slice(plain);
     for chunk in text.utf8_chunks() {
         for character in chunk.valid().chars() {

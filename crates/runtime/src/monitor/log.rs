@@ -45,7 +45,7 @@ impl Log {
             let held = self.unfinished[stream].len();
             let room = LONGEST_LINE - held;
             let window = &bytes[..bytes.len().min(room)];
-            let (take, whole) = match window.iter().position(|byte| *byte == b'\n') {
+            let (take, whole) = match memchr::memchr(b'\n', window) {
                 Some(at) => (at + 1, true),
                 None => (window.len(), window.len() == room),
             };
