@@ -153,7 +153,11 @@ fn refreshed(bench: &Bench) {
 
 fn storage(bench: &Bench) {
     let answer = bench.try_up("services: {a: {image: sample:1, storage_opt: {size: 1G}}}", &[]);
-    assert!(answer.code != 0 && answer.err.contains("services.a.storage_opt"), "{}", answer.err);
+    // The quota itself holds in a virtual machine (`cargo xtask vm engine`).
+    assert!(answer.code != 0 && answer.err.contains("enforces no project quotas"), "{}", answer.err);
+    bench.compose(&["down"]);
+    let answer = bench.try_up("services: {a: {image: sample:1, storage_opt: {colour: red}}}", &[]);
+    assert!(answer.code != 0 && answer.err.contains("services.a.storage_opt.colour"), "{}", answer.err);
 }
 
 fn devices(bench: &Bench) {

@@ -35,6 +35,14 @@ quota() {
 a_quota_holds_on_ext4() { quota /ext4 "quota exceeded"; }
 a_quota_holds_on_xfs() { quota /xfs "No space left"; }
 
+a_service_of_a_compose_file_has_its_quota() {
+    daemon gantry daemon --data-root /xfs/compose --default-addr 127.0.0.1
+    echo 'services: {a: {image: box, command: sleep 1000, network_mode: none, storage_opt: {size: 8M}}}' > /compose.yaml
+    gantry up -d -p small -f /compose.yaml
+    refused "No space left" gantry exec "$(gantry ps -q)" dd if=/dev/zero of=/first bs=1M count=12
+    gantry down -t 0 -p small -f /compose.yaml
+}
+
 apparmor_confines_containers_and_their_execs() {
     daemon gantry daemon --data-root /ext4/apparmor
     current=/proc/self/attr/current
@@ -96,7 +104,7 @@ selinux_keeps_containers_from_each_others_files() {
 
 case $0 in
 *selinux) checks=selinux_keeps_containers_from_each_others_files ;;
-*) checks="a_quota_holds_on_ext4 a_quota_holds_on_xfs apparmor_confines_containers_and_their_execs a_user_with_a_delegated_cgroup_has_limits" ;;
+*) checks="a_quota_holds_on_ext4 a_quota_holds_on_xfs a_service_of_a_compose_file_has_its_quota apparmor_confines_containers_and_their_execs a_user_with_a_delegated_cgroup_has_limits" ;;
 esac
 failed=0
 for check in $checks; do

@@ -43,6 +43,7 @@ pub fn host_options(options: &HostOptions) -> Result<Spec, Invalid> {
         cgroupns_mode: options.cgroupns_mode.clone(),
         shm_size: options.shm_size,
         tmpfs: options.tmpfs.clone(),
+        storage_opt: options.storage_opt.clone(),
         runtime: options.runtime.clone(),
         annotations: options.annotations.clone(),
         resources: resources.clone(),

@@ -5,6 +5,7 @@ use super::{Notes, Subject, service_name};
 use crate::model::{Blkio, Cgroup, DeviceCount, Namespace, NetworkMode, Service, Throttle};
 use gantry_model::container::{DeviceMapping, DeviceRequest, Resources, ThrottleDevice, WeightDevice};
 use gantry_model::service::HostOptions;
+use std::collections::BTreeMap;
 
 /// The options, if there are any.
 pub fn options(subject: &Subject<'_>, notes: &mut Notes) -> Option<HostOptions> {
@@ -43,6 +44,7 @@ pub fn options(subject: &Subject<'_>, notes: &mut Notes) -> Option<HostOptions> 
         cgroupns_mode: service.cgroup.map_or("", Cgroup::as_str).to_owned(),
         shm_size: service.shm_size.0,
         tmpfs: tmpfs.collect(),
+        storage_opt: storage_options(subject, notes),
         runtime: service.runtime.clone(),
         annotations: service.annotations.clone(),
         domainname: service.domainname.clone(),
@@ -68,6 +70,17 @@ fn security_options(subject: &Subject<'_>, notes: &mut Notes) -> Vec<String> {
     options
 }
 
+/// The size is the only option of the storage.
+fn storage_options(subject: &Subject<'_>, notes: &mut Notes) -> BTreeMap<String, String> {
+    let options = &subject.service.storage_opt;
+    for (key, value) in options {
+        if !key.eq_ignore_ascii_case("size") || gantry_model::size::parse(value).is_err() {
+            notes.refuse(subject.path(&format!("storage_opt.{key}")), "expected a size, such as size: 10G");
+        }
+    }
+    options.clone()
+}
+
 /// The file that a security option names.
 pub fn seccomp_file(option: &str) -> Option<&str> {
     let value = option.strip_prefix("seccomp").and_then(|rest| rest.strip_prefix(['=', ':']))?;
@@ -81,13 +94,6 @@ fn of_service(subject: &Subject<'_>, name: &str) -> String {
 
 fn refuse(subject: &Subject<'_>, notes: &mut Notes) {
     let service = subject.service;
-    for (key, is_given, why) in
-        [("storage_opt", !service.storage_opt.is_empty(), "only single containers have a quota")]
-    {
-        if is_given {
-            notes.refuse(subject.path(key), why);
-        }
-    }
     let requests = device_requests(service);
     let lacks = |there: &Vec<String>| requests.iter().find_map(|request| request.choose(there).err());
     let reasons: Option<Vec<String>> = subject.facts.devices.iter().map(lacks).collect();

@@ -11,14 +11,12 @@ use std::collections::BTreeSet;
 enum Verdict {
     /// The cluster gets another specification.
     Acts,
-    /// The application is refused before anything starts.
-    Refused,
     /// The user is told that it has no effect.
     Told,
     /// It says something about the files, or about what the client does.
     Client,
 }
-use Verdict::{Acts, Client, Refused, Told};
+use Verdict::{Acts, Client, Told};
 
 const KEYS: &[(&str, &str, Verdict)] = &[
     ("annotations", "{a: b}", Acts),
@@ -101,7 +99,7 @@ const KEYS: &[(&str, &str, Verdict)] = &[
     ("stdin_open", "true", Acts),
     ("stop_grace_period", "5s", Acts),
     ("stop_signal", "SIGINT", Acts),
-    ("storage_opt", "{size: 1g}", Refused),
+    ("storage_opt", "{size: 1g}", Acts),
     ("sysctls", "{net.ipv4.ip_forward: 1}", Acts),
     ("tmpfs", "/t", Acts),
     ("tty", "true", Acts),
@@ -189,7 +187,6 @@ fn every_key_of_a_service_has_a_meaning() {
                 let is_told = made.ignored.iter().any(|remark| remark.key == format!("services.web.{key}"));
                 assert!(is_told, "{key}: {:?}", made.ignored);
             }
-            (Refused, Err(why)) => assert!(why.contains(key), "{key}: {why}"),
             (Client, _) => {}
             (verdict, made) => panic!("{key} is {verdict:?}, but {made:?}"),
         }

@@ -50,6 +50,9 @@ pub struct HostOptions {
     /// Path of a file system in memory → its mount options.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub tmpfs: BTreeMap<String, String>,
+    /// `size` → how much it may write above its image.
+    #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
+    pub storage_opt: BTreeMap<String, String>,
     /// Name of the OCI runtime; empty means the engine's default.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub runtime: String,
