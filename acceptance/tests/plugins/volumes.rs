@@ -197,7 +197,7 @@ fn in_a_cluster(_: &()) {
     );
     wait::until("the task says what it lacks", SOON, || {
         let told = docker.ok("service ps --no-trunc s");
-        wait::that(told.contains("missing plugin"), told)
+        wait::that(told.contains("missing plugin on 2 nodes: volume driver shelf"), told)
     });
     let (_plugin, store) = start(&bench, "global");
     cluster::running(&bench.nodes, 1, "s", 1);

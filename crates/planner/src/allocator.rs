@@ -16,6 +16,7 @@ use gantry_model::front::is_fronted;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
 use gantry_model::service::{NetworkAttachmentConfig, PublishMode, Service, ServiceSpec};
+use gantry_model::task::Task;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -47,6 +48,16 @@ pub fn number_nodes(draft: &mut Draft<'_>) {
 pub fn targets(service: &Service) -> &[NetworkAttachmentConfig] {
     let template = &service.spec.task_template.networks;
     if template.is_empty() { service.spec.networks.as_deref().unwrap_or_default() } else { template }
+}
+
+/// The networks that a task joins. Its template may be older than the service's.
+pub fn joined_by<'t>(service: Option<&'t Service>, task: &'t Task) -> &'t [NetworkAttachmentConfig] {
+    match service {
+        Some(service) if task.spec.networks.is_empty() => {
+            service.spec.networks.as_deref().unwrap_or_default()
+        }
+        _ => &task.spec.networks,
+    }
 }
 
 /// The cluster network that an attachment names, by id or by name.

@@ -33,6 +33,9 @@ pub struct ClusterNetwork {
 }
 
 impl ClusterNetwork {
+    /// The drivers with which every node can make a network of the cluster itself.
+    pub(crate) const BUILT_INTO_NODES: [&str; 3] = ["macvlan", "ipvlan", "bridge"];
+
     /// The id as a type of its own, for the indexes.
     pub fn id(&self) -> NetworkId {
         NetworkId::parse(&self.network.id).unwrap_or_default()
@@ -42,6 +45,12 @@ impl ClusterNetwork {
     /// nothing to allocate, and services have no virtual address in it.
     pub fn is_of_nodes(&self) -> bool {
         !matches!(self.network.spec.driver.as_str(), "" | "overlay")
+    }
+
+    /// The plug-in with which each node makes the network, unless its driver is built in.
+    pub fn plugin(&self) -> Option<&str> {
+        let driver = self.network.spec.driver.as_str();
+        (self.is_of_nodes() && !Self::BUILT_INTO_NODES.contains(&driver)).then_some(driver)
     }
 
     /// Whether the network has its VNI and subnets, so that tasks can join.

@@ -203,7 +203,7 @@ fn assign(
 /// Places tasks that can each run on one node only: those of a global service, or an attachment.
 fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, tasks: Vec<Handle>) {
     let Some(first) = tasks.first().and_then(|first| draft.state.tasks.at(*first)).cloned() else { return };
-    let (needs, joining) = (Requirements::of(&first), joining(draft, service, &first));
+    let (needs, joining) = (Requirements::of(&draft.state, &first), joining(draft, service, &first));
     drop(first);
     for handle in tasks {
         let Some(attachments) = addressed(draft, &joining, handle) else { continue };
@@ -214,7 +214,7 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, ta
         // An attachment cannot be refused, because its container already runs.
         if let Some(filter) = failed.filter(|_| !service.is_empty()) {
             let mut failures = Failures::default();
-            failures.count(filter);
+            failures.count(filter, &needs, &node);
             let why = failures.explain() + &generic::explain(&draft.state, &needs.generic, &[seen]);
             wait(draft, handle, Waiting::for_node(&why), attachments);
             continue;
@@ -232,7 +232,7 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, ta
 fn place_free(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, mut tasks: Vec<Handle>) {
     in_order(draft, &mut tasks);
     let Some(first) = tasks.first().and_then(|first| draft.state.tasks.at(*first)).cloned() else { return };
-    let (needs, joining) = (Requirements::of(&first), joining(draft, service, &first));
+    let (needs, joining) = (Requirements::of(&draft.state, &first), joining(draft, service, &first));
     let placement = first.spec.placement.clone();
     let homes = homes(draft, service, &first);
     drop(first);
@@ -307,7 +307,7 @@ fn explain(draft: &Draft<'_>, needs: &Requirements) -> String {
     for node in draft.state.nodes().iter() {
         let seen = Seen::new(&draft.state, node);
         if let Some(filter) = Filter::ALL.into_iter().find(|filter| !filter.passes(needs, seen)) {
-            failures.count(filter);
+            failures.count(filter, needs, node);
             full.extend((filter == Filter::Resources && !needs.generic.is_empty()).then_some(seen));
         }
     }

@@ -1,7 +1,7 @@
 //! Tasks get an address in each of their networks.
 
 use super::endpoint::{Pool, free_address, pools_of};
-use super::{is_of_node, needs_ingress_address, network_of};
+use super::{is_of_node, joined_by, needs_ingress_address, network_of};
 use crate::allocator::subnets_of;
 use crate::object::ClusterNetwork;
 use crate::state::State;
@@ -25,12 +25,7 @@ impl Joining {
     /// The networks that this task and all others with its template join. `Err` says what they have to wait
     /// for.
     pub fn of(state: &State, service: Option<&Service>, task: &Task) -> Result<Self, String> {
-        let in_template = &task.spec.networks;
-        let configs = match service {
-            Some(service) if in_template.is_empty() => service.spec.networks.as_deref().unwrap_or_default(),
-            _ => in_template,
-        };
-        let mut places = configs
+        let mut places = joined_by(service, task)
             .iter()
             .map(|config| Place::of(state, task, config))
             .collect::<Result<Vec<Place>, String>>()?;

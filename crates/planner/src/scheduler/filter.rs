@@ -1,6 +1,7 @@
 //! Filters: each stands for one reason why a task cannot run on a node.
 
 use super::{generic, is_open};
+use crate::allocator::{joined_by, network_of};
 use crate::constraint::{Constraints, architecture};
 use crate::index::{NodeLoad, holds_resources, is_live};
 use crate::state::State;
@@ -10,7 +11,8 @@ use gantry_model::node::{Node, NodePlatform};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{GenericResource, HostOptions};
 use gantry_model::task::{Task, TaskState};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// A port of a node.
 type Port = (Transport, u16);
@@ -83,7 +85,7 @@ impl std::hash::Hash for Requirements {
 
 impl Requirements {
     /// The requirements of a task.
-    pub fn of(task: &Task) -> Self {
+    pub fn of(state: &State, task: &Task) -> Self {
         let reserved = task.spec.resources.reservations.clone().unwrap_or_default();
         let placement = &task.spec.placement;
         let ports = task.host_ports.iter().filter(|port| port.published_port != 0);
@@ -96,7 +98,7 @@ impl Requirements {
                     .iter()
                     .map(|platform| (platform.os.clone(), platform.architecture.clone()))
                     .collect(),
-                plugins: plugins(task),
+                plugins: plugins(state, task),
                 devices: host_options(task).flat_map(|host| host.resources.device_requests.clone()).collect(),
                 company: company(task),
             },
@@ -123,6 +125,11 @@ impl Requirements {
         generic::share(&self.generic, seen).is_some()
     }
 
+    /// The kinds and names of the plug-ins that a node lacks.
+    fn plugins_missing_on(&self, node: &Node) -> impl Iterator<Item = &(&'static str, String)> {
+        self.kind.plugins.iter().filter(|(kind, name)| !has_plugin(node, kind, name))
+    }
+
     /// Whether the task publishes ports of its node.
     pub fn has_ports(&self) -> bool {
         !self.ports.is_empty()
@@ -138,8 +145,8 @@ fn host_options(task: &Task) -> impl Iterator<Item = &HostOptions> {
     task.spec.container_spec.iter().filter_map(|container| container.host.as_ref())
 }
 
-/// Plug-ins that the task's mounts and log driver name, without those that every engine has.
-fn plugins(task: &Task) -> Vec<(&'static str, String)> {
+/// Plug-ins that the task's mounts, log driver and networks name, without those that every engine has.
+fn plugins(state: &State, task: &Task) -> Vec<(&'static str, String)> {
     let mut plugins = Vec::new();
     let mounts = task.spec.container_spec.iter().flat_map(|container| &container.mounts);
     for mount in mounts {
@@ -152,6 +159,11 @@ fn plugins(task: &Task) -> Vec<(&'static str, String)> {
     {
         plugins.push(("Log", log.name.clone()));
     }
+    let joined = joined_by(state.service(&task.service_id).map(Arc::as_ref), task);
+    let networks = joined.iter().filter_map(|config| network_of(state, &config.target));
+    plugins.extend(networks.filter_map(|network| Some(("Network", network.plugin()?.to_owned()))));
+    plugins.sort_unstable();
+    plugins.dedup();
     plugins
 }
 
@@ -183,7 +195,7 @@ impl<'s> Seen<'s> {
 
     /// How many tasks of a service are meant to run on it.
     fn count_of(self, service: &ServiceId) -> u64 {
-        let counts = |task: &&std::sync::Arc<Task>| {
+        let counts = |task: &&Arc<Task>| {
             task.service_id == *service && task.call().is_none() && holds_resources(task) && is_live(task)
         };
         u64::try_from(self.state.tasks_of_node(&self.node.id).filter(counts).count()).unwrap_or(u64::MAX)
@@ -197,7 +209,7 @@ pub enum Filter {
     Ready,
     /// The node has not enough unreserved CPU, memory or generic resources.
     Resources,
-    /// The node lacks a volume driver or log driver.
+    /// The node lacks a driver for volumes, logs or networks.
     Plugins,
     /// The node lacks a device.
     Devices,
@@ -237,7 +249,7 @@ impl Filter {
         match self {
             Self::Ready => is_open(node),
             Self::Resources => has_resources(needs, node, load) && needs.find_generic(seen),
-            Self::Plugins => needs.kind.plugins.iter().all(|(kind, name)| has_plugin(node, kind, name)),
+            Self::Plugins => needs.plugins_missing_on(node).next().is_none(),
             Self::Devices => needs
                 .kind
                 .devices
@@ -305,23 +317,39 @@ pub fn runs_platform(node: &Node, platforms: &[NodePlatform]) -> bool {
 
 /// How many nodes each filter rejected.
 #[derive(Debug, Clone, Default)]
-pub struct Failures(BTreeMap<Filter, usize>);
+pub struct Failures {
+    counts: BTreeMap<Filter, usize>,
+    /// The plug-ins for whose lack a node was rejected.
+    plugins: BTreeSet<(&'static str, String)>,
+}
 
 impl Failures {
     /// Counts one more node.
-    pub fn count(&mut self, filter: Filter) {
-        *self.0.entry(filter).or_default() += 1;
+    pub fn count(&mut self, filter: Filter, needs: &Requirements, node: &Node) {
+        *self.counts.entry(filter).or_default() += 1;
+        if filter == Filter::Plugins {
+            self.plugins.extend(needs.plugins_missing_on(node).cloned());
+        }
     }
 
     /// The sentence for the task's status, with the most frequent reason first.
     pub fn explain(&self) -> String {
-        if self.0.is_empty() {
+        if self.counts.is_empty() {
             return "no suitable node".to_owned();
         }
         let mut counts: Vec<(Filter, usize)> =
-            self.0.iter().map(|(filter, count)| (*filter, *count)).collect();
+            self.counts.iter().map(|(filter, count)| (*filter, *count)).collect();
         counts.sort_by_key(|(filter, count)| (std::cmp::Reverse(*count), *filter));
-        let reasons: Vec<String> = counts.into_iter().map(|(filter, count)| filter.reason(count)).collect();
+        let reasons: Vec<String> =
+            counts.into_iter().map(|(filter, count)| self.reason(filter, count)).collect();
         format!("no suitable node ({})", reasons.join("; "))
+    }
+
+    fn reason(&self, filter: Filter, nodes: usize) -> String {
+        if filter != Filter::Plugins {
+            return filter.reason(nodes);
+        }
+        let named = self.plugins.iter().map(|(kind, name)| format!("{} driver {name}", kind.to_lowercase()));
+        format!("{}: {}", filter.reason(nodes), named.collect::<Vec<_>>().join(", "))
     }
 }

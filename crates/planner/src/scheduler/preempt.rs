@@ -47,7 +47,7 @@ impl Claims {
             let waits =
                 |task: &&Arc<Task>| task.status.state == TaskState::Pending && reserved(task) != (0, 0);
             let Some(task) = draft.state.tasks.at(*handle).filter(waits).cloned() else { continue };
-            let (state, needs) = (&draft.state, Requirements::of(&task));
+            let (state, needs) = (&draft.state, Requirements::of(&draft.state, &task));
             let nodes =
                 state.nodes().iter().filter(|node| task.node_id.is_empty() || node.id == task.node_id);
             let ways =

@@ -16,7 +16,7 @@ use gantry_model::task::Task;
 fn is_made_by_nodes(state: &State, driver: &str) -> bool {
     let mut plugins = state.nodes().iter().flat_map(|node| &node.description.engine.plugins);
     match driver {
-        "macvlan" | "ipvlan" | "bridge" => true,
+        _ if ClusterNetwork::BUILT_INTO_NODES.contains(&driver) => true,
         "host" | "null" => false,
         _ => plugins.any(|plugin| plugin.r#type == "Network" && is_named(plugin, driver)),
     }

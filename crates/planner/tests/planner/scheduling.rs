@@ -3,10 +3,11 @@
 use crate::world::{World, global, node, replicated};
 use gantry_model::container::Mount;
 use gantry_model::id::ServiceId;
-use gantry_model::node::{Availability, NodePlatform, NodeState};
+use gantry_model::network::NetworkSpec;
+use gantry_model::node::{Availability, EnginePlugin, NodePlatform, NodeState};
 use gantry_model::service::{
-    EndpointSpec, GenericResource, PlacementPreference, PortConfig, PublishMode, ServiceMode, ServiceSpec,
-    SpreadOver, TaskResources,
+    EndpointSpec, GenericResource, NetworkAttachmentConfig, PlacementPreference, PortConfig, PublishMode,
+    ServiceMode, ServiceSpec, SpreadOver, TaskResources,
 };
 use gantry_model::task::TaskState;
 
@@ -29,6 +30,34 @@ fn with(name: &str, replicas: u64, change: impl FnOnce(&mut ServiceSpec)) -> Ser
 
 fn memory(bytes: i64) -> Option<TaskResources> {
     Some(TaskResources { memory_bytes: bytes, ..TaskResources::default() })
+}
+
+#[test]
+fn a_task_goes_only_where_the_plugin_of_its_network_is() {
+    let mut world = World::new(3);
+    let offer = |world: &mut World, number, name: &str| {
+        let plugins = vec![EnginePlugin { r#type: "Network".into(), name: name.into() }];
+        world.change_node(number, |node| node.description.engine.plugins = plugins);
+    };
+    for (number, name) in [(1, "bridge"), (2, "wire:latest"), (3, "bridge")] {
+        offer(&mut world, number, name);
+    }
+    world.create_network("n", NetworkSpec { driver: "wire".into(), ..NetworkSpec::default() });
+    let target = NetworkAttachmentConfig { target: "n".into(), ..NetworkAttachmentConfig::default() };
+    let web = world.create(with("web", 2, |spec| {
+        spec.task_template.networks = vec![target];
+        spec.task_template.placement.max_replicas = 1;
+    }));
+    world.steps(8);
+    assert_eq!(world.running(&web).iter().map(|task| task.node_id.clone()).collect::<Vec<_>>(), [node(2)]);
+    assert_eq!(
+        reasons(&world, &web),
+        [
+            "no suitable node (missing plugin on 2 nodes: network driver wire; max replicas per node limit exceed)"
+        ]
+    );
+    offer(&mut world, 3, "wire");
+    world.until("both run", |world| world.running(&web).len() == 2);
 }
 
 #[test]
