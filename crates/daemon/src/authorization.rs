@@ -130,7 +130,7 @@ async fn read(body: Body) -> Result<Bytes, ApiError> {
 }
 
 async fn ask(daemon: &Daemon, method: &str, question: &Question) -> Result<(), ApiError> {
-    for name in &daemon.settings.authorization_plugins {
+    for name in &daemon.settings.plugins.authorization {
         let call = async {
             let plugin = daemon.engine.config().plugins.find(Kind::Authorization, name).await?;
             plugin.call::<Verdict>(method, question).await

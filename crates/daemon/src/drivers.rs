@@ -7,7 +7,7 @@ use gantry_plugin::Kind;
 pub fn names(engine: &Engine, kind: Kind) -> Vec<String> {
     let built_in: &[&str] = match kind {
         Kind::Volume => &["local"],
-        Kind::Network => &["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
+        Kind::Network => &gantry_network::drivers::names(),
         Kind::Log => &gantry_engine::log_drivers(),
         Kind::Ipam | Kind::Authorization | Kind::Metrics => &[],
     };

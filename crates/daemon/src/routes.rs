@@ -71,7 +71,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .method_not_allowed_fallback(no_page)
         // Each handler sets its own limit: a small one for JSON bodies, none for archives.
         .layer(DefaultBodyLimit::disable());
-    if daemon.settings.authorization_plugins.is_empty() {
+    if daemon.settings.plugins.authorization.is_empty() {
         return routes.with_state(daemon);
     }
     routes

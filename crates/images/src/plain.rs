@@ -47,7 +47,7 @@ pub(crate) fn describe(diff: &Path) -> Result<Described> {
 }
 
 /// Gives digest and size of what `pack` writes, and its result.
-fn write<T>(
+pub(crate) fn write<T>(
     diff: &Path,
     out: &mut dyn Write,
     pack: impl FnOnce(&Root, &mut dyn Write) -> std::result::Result<T, PackError>,

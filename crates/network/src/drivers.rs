@@ -124,6 +124,14 @@ const DRIVERS: [(&str, &dyn NetworkDriver); 6] = [
     ("none", &Plain::Null),
 ];
 
+/// The names of the built-in drivers, as clients are told. `none` is only another word for `null`.
+pub fn names() -> Vec<&'static str> {
+    let local = DRIVERS.into_iter().map(|(name, _)| name).filter(|name| *name != "none");
+    let mut all: Vec<&str> = local.chain(["overlay"]).collect();
+    all.sort_unstable();
+    all
+}
+
 /// The built-in driver of this name. Networks that name none are bridges.
 pub(crate) fn find(name: &str) -> Result<&'static dyn NetworkDriver> {
     let wanted = if name.is_empty() { "bridge" } else { name };

@@ -77,7 +77,7 @@ async fn list(daemon: Shared, call: Call) -> Reply {
 fn check_unused(daemon: &Daemon, reference: &str, call: &Call) -> Result<(), ApiError> {
     const NAMED: usize = 5;
     let name = daemon.engine.plugins.get(reference)?.name;
-    if daemon.settings.authorization_plugins.iter().any(|it| gantry_plugin::full_name(it) == name) {
+    if daemon.settings.plugins.authorization.iter().any(|it| gantry_plugin::full_name(it) == name) {
         return Err(ApiError::conflict(format!(
             "plugin {name} is in use: without it every request would be refused; take it out of authorization-plugins, and restart the daemon"
         )));

@@ -81,10 +81,10 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
 /// Where plug-ins are, and how long they may take.
 pub(super) fn plugins_config(settings: &Settings) -> PluginsConfig {
     let mut config = PluginsConfig::default();
-    if !settings.plugin_folders.is_empty() {
-        config.folders.clone_from(&settings.plugin_folders);
+    if !settings.plugins.folders.is_empty() {
+        config.folders.clone_from(&settings.plugins.folders);
     }
-    config.patience = settings.plugin_timeout.unwrap_or(config.patience);
+    config.patience = settings.plugins.timeout.unwrap_or(config.patience);
     config
 }
 

@@ -9,7 +9,7 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,6 @@ use gantry_linux::root::Root;
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
-use sha2::{Digest as _, Sha256};
 
 use super::download::Source;
 use super::{Store, blocking, next_may_do_better, parse, told};
@@ -176,14 +175,12 @@ impl PluginPackage {
     /// Stores the root file system as one layer. Also returns the digest of its plain form.
     fn pack(&self) -> Result<(Descriptor, Digest)> {
         let blob = BufWriter::new(self.content()?.ingest()?);
-        let mut plain =
-            Hashed(flate2::write::GzEncoder::new(blob, flate2::Compression::fast()), Sha256::new());
-        crate::pack::pack(&open(&self.rootfs())?, &mut plain, Whiteouts::Literal)
-            .map_err(|error| Error::archive_because(ACT, "its rootfs cannot be packed", error))?;
-        let Hashed(packed, hash) = plain;
+        let mut packed = flate2::write::GzEncoder::new(blob, flate2::Compression::fast());
+        let (diff_id, ..) = crate::plain::write(&self.rootfs(), &mut packed, |root, out| {
+            crate::pack::pack(root, out, Whiteouts::Literal)
+        })?;
         let blob = packed.finish().and_then(|blob| Ok(blob.into_inner()?));
         let stored = blob.map_err(Error::io("write a layer in", &self.0))?.commit(None, None)?;
-        let diff_id = Digest::from_bytes(hash.finalize().into());
         Ok((Descriptor::new(DOCKER_LAYER_GZIP, stored.digest, stored.size), diff_id))
     }
 
@@ -280,19 +277,6 @@ fn whiteouts(layer: File) -> Result<Vec<PathBuf>> {
         );
     }
     Ok(found)
-}
-
-/// Hashes what it passes on.
-struct Hashed<W>(W, Sha256);
-
-impl<W: Write> Write for Hashed<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes).inspect(|count| self.1.update(&bytes[..*count]))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
-    }
 }
 
 #[cfg(test)]

@@ -135,7 +135,7 @@ fn plugins(daemon: &Daemon) -> PluginsInfo {
     PluginsInfo {
         volume: list(gantry_plugin::Kind::Volume),
         network: list(gantry_plugin::Kind::Network),
-        authorization: Some(daemon.settings.authorization_plugins.clone()).filter(|names| !names.is_empty()),
+        authorization: Some(daemon.settings.plugins.authorization.clone()).filter(|names| !names.is_empty()),
         log: list(gantry_plugin::Kind::Log),
     }
 }
