@@ -2,9 +2,9 @@
 
 mod desk;
 
-use acceptance::nodes::Nodes;
+use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::Case;
-use acceptance::wait;
+use acceptance::{plugin, wait};
 use desk::Desk;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -13,6 +13,7 @@ pub const CASES: &[Case<Nodes>] = &[
     ("signatures_of_cosign_count_for_their_own_image_and_signer", signatures_of_cosign),
     ("signatures_of_notation_count_until_they_expire", signatures_of_notation),
     ("no_way_to_pull_fetches_a_layer_without_signatures", no_way_to_pull_without_signatures),
+    ("signatures_are_needed_of_plugins_caches_and_mirrors_too", plugins_caches_and_mirrors),
 ];
 
 const OLD: &str = "--new-bundle-format=false";
@@ -148,4 +149,46 @@ fn no_way_to_pull_without_signatures(_: &Nodes) {
     assert!(
         desk.nodes.cli(1).fails(&format!("image verify {pushed}")).err.contains("no rule needs a signature")
     );
+}
+
+fn plugins_caches_and_mirrors(_: &Nodes) {
+    // A proxy that is not there keeps the node from Docker Hub.
+    let desk = Desk::with_flags(&[
+        "--registry-mirror=http://127.0.0.1:5001",
+        "--https-proxy=http://127.0.0.1:9",
+        "--no-proxy=10.0.0.0/8",
+    ]);
+    let (docker, (mirror, asked)) = (desk.nodes.docker(1), desk.old_registry());
+    let (app, shelf, cache) = (desk.push("library/app"), desk.name("shelf:1"), desk.name("cache:1"));
+    docker.ok(&format!("plugin create {shelf} {}", plugin::write(&desk.path("shelf"), &plugin::volumes())));
+    docker.ok(&format!("plugin push {shelf}"));
+    docker.ok(&format!("plugin rm {shelf}"));
+    std::fs::create_dir(desk.path("project")).expect("a folder");
+    desk.write("project/Dockerfile", &format!("FROM {IMAGE}\nRUN cat /proc/sys/kernel/random/uuid >/made\n"));
+    let build = |flags: &str| {
+        desk.nodes.cli(1).ok("builder prune --all --force");
+        desk.nodes.cli(1).ok(&format!("build -t {cache} {flags} {}", desk.path("project").display()));
+        let made = docker.ok(&format!("run --rm {cache} cat /made"));
+        docker.ok(&format!("rmi {cache}"));
+        made
+    };
+    let pushed = build("--push --cache-to type=inline");
+
+    // The rule for the mirror's own name does not count for what it serves in Docker Hub's name.
+    let free = json!({"images": format!("{mirror}/*"), "needs": "nothing"});
+    desk.policy(json!([free, {"images": "*", "signers": [{"key": "anna.pub"}]}]));
+    let install = format!("plugin install --grant-all-permissions --disable {shelf}");
+    assert!(docker.fails(&install).err.contains("needs a signature by anna.pub"));
+    assert_eq!(docker.ok("plugin ls -q"), "");
+    assert_ne!(build(&format!("--cache-from {cache}")), pushed);
+    docker.fails("pull app:1");
+    let asked: Vec<String> = asked.try_iter().collect();
+    assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");
+
+    for image in [&app, &shelf, &cache] {
+        desk.notation(&format!("sign --insecure-registry --key anna {image}"));
+    }
+    docker.ok(&install);
+    assert_eq!(build(&format!("--cache-from {cache}")), pushed);
+    docker.ok("pull app:1");
 }

@@ -25,11 +25,17 @@ pub struct Desk {
 
 impl Desk {
     pub fn new() -> Desk {
+        Desk::with_flags(&[])
+    }
+
+    pub fn with_flags(flags: &[&str]) -> Desk {
         let folder = tempfile::tempdir().expect("a folder");
         let policy = folder.path().join("policy.json");
         std::fs::write(&policy, r#"{"rules": []}"#).expect("a policy");
-        let nodes =
-            Setup::new("signed", 1).flags(&[&format!("--signature-policy={}", policy.display())]).up();
+        let nodes = Setup::new("signed", 1)
+            .flags(&[&format!("--signature-policy={}", policy.display())])
+            .flags(flags)
+            .up();
         nodes.import_quick_to_stop(1);
         let desk = Desk { nodes, folder };
         desk.make_keys();
