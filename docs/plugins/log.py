@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """A log plug-in: `docker run --log-driver prefix --log-opt prefix=WORD` prints each line here, as JSON."""
-import http.server, json, os, socketserver, sys, threading
+import http.server, json, os, signal, socketserver, sys, threading
 
 def varint(data):
     byte = next(data)
@@ -38,6 +38,7 @@ class Plugin(http.server.BaseHTTPRequestHandler):
 
     def log_message(self, *_): pass
 
+signal.signal(signal.SIGTERM, lambda *_: os._exit(0))  # the first process of a managed plug-in would ignore it
 path = sys.argv[1] if sys.argv[1:] else "/run/docker/plugins/prefix.sock"
 os.makedirs(os.path.dirname(path), exist_ok=True)
 if os.path.exists(path):

@@ -5,11 +5,12 @@ import json
 import os
 import signal
 import socketserver
+import types
 from http.server import BaseHTTPRequestHandler
 
 
 def serve(socket, kind, calls):
-    """Answers calls for ever. `calls` has a function for each, which gets the request and returns the answer."""
+    """Answers calls for ever. `calls` has a function for each, which gets the request and returns the answer, or yields bytes."""
     calls = {"Plugin.Activate": lambda _: {"Implements": [kind]}, **calls}
 
     class Handler(BaseHTTPRequestHandler):
@@ -20,11 +21,13 @@ def serve(socket, kind, calls):
                 status, answer = (200, call(request) or {}) if call else (404, {})
             except Exception as error:
                 status, answer = 500, {"Err": str(error)}
-            body = json.dumps(answer).encode()
             self.send_response(status)
-            self.send_header("Content-Length", str(len(body)))
+            if not isinstance(answer, types.GeneratorType):
+                answer = [json.dumps(answer).encode()]
+                self.send_header("Content-Length", str(len(answer[0])))
             self.end_headers()
-            self.wfile.write(body)
+            for piece in answer:
+                self.wfile.write(piece)
 
         def log_message(self, *_):
             pass

@@ -2,6 +2,7 @@
 //! others wrote.
 
 mod authorization;
+mod logs;
 mod managed;
 mod networks;
 mod others;
@@ -20,7 +21,8 @@ use std::time::Duration;
 const SOON: Duration = Duration::from_secs(30);
 
 fn main() -> ExitCode {
-    let cases = [volumes::CASES, networks::CASES, managed::CASES, authorization::CASES, others::CASES];
+    let cases =
+        [volumes::CASES, networks::CASES, logs::CASES, managed::CASES, authorization::CASES, others::CASES];
     suite::run("plugins", || (), &cases.concat())
 }
 

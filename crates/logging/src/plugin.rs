@@ -2,10 +2,15 @@
 //!
 //! `LogDriver.StopLogging` is a debt (`gantry_plugin::Debts`), so it is called even if the daemon dies in between.
 
+mod reading;
+
+pub use reading::{Entries, Selection, Store, Stored};
+
 use crate::driver::{About, Driver};
 use crate::error::{Error, Result};
 use crate::line::{Batch, Format, Line, unique_id};
 use crate::options::Options;
+use crate::origin::Origin;
 use crate::route::Route;
 use gantry_linux::root::{Links, Owner, Root};
 use gantry_plugin::{Kind, Nothing, Place, Plugin, Plugins};
@@ -52,17 +57,23 @@ struct Piece {
 /// The plug-in judges its options itself, at the container's start.
 pub(crate) fn driver(options: &mut Options<'_>, about: &About<'_>) -> Result<Driver> {
     options.take_all();
-    let mut info = json!(about.origin);
-    info.as_object_mut().map(|fields| fields.remove("Driver"));
-    (info["LogPath"], info["DaemonName"]) = ("".into(), "docker".into());
+    let info = info(about.origin);
     let target =
         Target { name: about.origin.driver.clone(), holder: format!("log/{}", about.origin.id), info };
-    Ok(Driver { format: Box::new(Entries), route: Route::Plugin(target), needs_receiver: None })
+    Ok(Driver { format: Box::new(Protobuf), route: Route::Plugin(target), needs_receiver: None })
 }
 
-struct Entries;
+/// What a plug-in is told about a container.
+fn info(origin: &Origin) -> Value {
+    let mut info = json!(origin);
+    info.as_object_mut().map(|fields| fields.remove("Driver"));
+    (info["LogPath"], info["DaemonName"]) = ("".into(), "docker".into());
+    info
+}
 
-impl Format for Entries {
+struct Protobuf;
+
+impl Format for Protobuf {
     fn encode(&mut self, line: &Line<'_>, batch: &mut Batch) {
         let entry = Entry {
             source: line.stream.name().to_owned(),

@@ -6,8 +6,9 @@ use crate::kind::Kind;
 use bytes::Bytes;
 use gantry_linux::root::{Root, RootError};
 use gantry_model::json;
-use http::{Request, StatusCode, header};
+use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -163,6 +164,21 @@ impl Plugin {
         answer.await.map_err(|source| self.failed(method, source))
     }
 
+    /// Makes a call whose answer is a stream of any length. `patience` is for its beginning, and for each piece.
+    pub async fn stream(&self, method: &str, request: &impl Serialize, patience: Duration) -> Result<Stream> {
+        let request = serde_json::to_vec(request).map_err(|error| self.invalid(method, error))?;
+        let begun = async {
+            let (answer, driver) = ask(self.connect_in_time().await?, method, request).await?;
+            if answer.status() != StatusCode::OK {
+                return Err(read::<Nothing>(whole(answer).await?).err().unwrap_or(Failure::Unknown));
+            }
+            let (plugin, method) = (self.clone(), method.to_owned());
+            Ok(Stream { plugin, method, patience, body: answer.into_body(), _driver: driver })
+        };
+        let begun = tokio::time::timeout(patience, begun).await.unwrap_or(Err(Failure::Silent(patience)));
+        begun.map_err(|source| self.failed(method, source))
+    }
+
     /// The error for an answer that cannot be true.
     pub fn invalid(&self, method: &str, why: impl ToString) -> Error {
         self.failed(method, Failure::Invalid(shortened(&why.to_string())))
@@ -210,24 +226,68 @@ impl Plugin {
     }
 }
 
+/// The task that serves a connection. Dropping it ends the connection.
+type Driver = AbortOnDropHandle<hyper::Result<()>>;
+
+/// An answer that comes in pieces.
+#[derive(Debug)]
+pub struct Stream {
+    plugin: Plugin,
+    method: String,
+    patience: Duration,
+    body: Incoming,
+    _driver: Driver,
+}
+
+impl Stream {
+    /// The next bytes; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Bytes>> {
+        let failure = match tokio::time::timeout(self.patience, self.body.frame()).await {
+            Ok(None) => return Ok(None),
+            Ok(Some(Ok(frame))) => return Ok(Some(frame.into_data().unwrap_or_default())),
+            Ok(Some(Err(error))) => Failure::Broken(error.into()),
+            Err(_) => Failure::Silent(self.patience),
+        };
+        Err(self.plugin.failed(&self.method, failure))
+    }
+
+    /// The error for bytes that cannot be true.
+    pub fn invalid(&self, why: impl ToString) -> Error {
+        self.plugin.invalid(&self.method, why)
+    }
+}
+
 async fn post(
     connection: Box<dyn Connection>,
     method: &str,
     body: Vec<u8>,
 ) -> Result<(StatusCode, Bytes), Failure> {
+    let (answer, _driver) = ask(connection, method, body).await?;
+    whole(answer).await
+}
+
+async fn ask(
+    connection: Box<dyn Connection>,
+    method: &str,
+    body: Vec<u8>,
+) -> Result<(Response<Incoming>, Driver), Failure> {
     let broken = |error: hyper::Error| Failure::Broken(error.into());
     let mut builder = hyper::client::conn::http1::Builder::new();
     // Plug-ins with servers of their own are tested with Go's spelling only.
     builder.title_case_headers(true);
     let (mut sender, driver) = builder.handshake(TokioIo::new(connection)).await.map_err(broken)?;
-    let _driver = AbortOnDropHandle::new(tokio::spawn(driver));
+    let driver = AbortOnDropHandle::new(tokio::spawn(driver));
     let request = Request::post(format!("/{method}"))
         .header(header::HOST, "plugin.moby.localhost")
         .header(header::ACCEPT, MEDIA_TYPE)
         .header(header::CONTENT_TYPE, MEDIA_TYPE)
         .body(Full::new(Bytes::from(body)))
         .map_err(|error| Failure::Broken(error.into()))?;
-    let (head, body) = sender.send_request(request).await.map_err(broken)?.into_parts();
+    Ok((sender.send_request(request).await.map_err(broken)?, driver))
+}
+
+async fn whole(answer: Response<Incoming>) -> Result<(StatusCode, Bytes), Failure> {
+    let (head, body) = answer.into_parts();
     match Limited::new(body, LONGEST_ANSWER).collect().await {
         Ok(body) => Ok((head.status, body.to_bytes())),
         Err(error) if error.is::<LengthLimitError>() => Err(Failure::TooLong(LONGEST_ANSWER)),

@@ -12,8 +12,8 @@
 //! | `client`, `address` | one call, and its connection |
 //! | `config` | what a managed plug-in says about itself, and its settings. Pure |
 //!
-//! A plug-in is foreign. Each call has a connection of its own, a time limit and a limit for the answer, and no lock is held
-//! meanwhile. Each error names the plug-in.
+//! A plug-in is foreign. Each call has a connection of its own, a time limit and a limit for the answer, unless that is a
+//! [`Stream`]. No lock is held meanwhile. Each error names the plug-in.
 
 mod address;
 mod client;
@@ -25,7 +25,7 @@ mod kind;
 mod ledger;
 mod plugins;
 
-pub use client::{Managed, Nothing, Place, Plugin};
+pub use client::{Managed, Nothing, Place, Plugin, Stream};
 pub use debts::Debts;
 pub use error::{Error, Failure, Result};
 pub use kind::Kind;

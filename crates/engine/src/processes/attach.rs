@@ -99,10 +99,9 @@ impl Processes {
     /// Reads a container's log. With `follow`, continues until the present run ends.
     pub async fn logs(&self, reference: &str, mut options: LogOptions) -> Result<Flow<LogLine>> {
         let container = self.directory.find(reference)?;
-        let LogChoice::JsonFile { max_file, .. } = container.record().log.clone() else {
-            return Err(Error::NotImplemented(
-                "configured logging driver does not support reading".to_owned(),
-            ));
+        let choice = container.record().log.clone();
+        let LogChoice::JsonFile { max_file, .. } = choice else {
+            return self.logs_of_plugin(&container, options).await;
         };
         let mut life = container.life.subscribe();
         let seen: Life = life.borrow_and_update().clone();

@@ -1,13 +1,17 @@
-//! Logs that go to receivers: their forwarders, and the events that tell what happens to them.
+//! Logs that go to receivers: their forwarders, the events that tell what happens to them, and reading them back.
 
 use super::Processes;
+use super::logs::{until_deadline, wanted};
 use crate::container::Container;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::events::Event;
 use crate::log_driver;
-use gantry_logging::{Forwarders, Origin, Report};
+use crate::request::{Flow, LogLine, LogOptions, StdStream};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use gantry_logging::{Entries, Forwarders, Origin, Report, Selection, Store, Stored};
 use gantry_runtime::monitor::QueueConfig;
+use jiff::Timestamp;
 use std::sync::Arc;
 
 pub(super) fn forwarders(context: &Arc<Context>) -> Forwarders {
@@ -40,15 +44,46 @@ fn event(origin: &Origin, report: Report) -> Event {
 impl Processes {
     /// Prepares the queue of a container that is about to start, if its log goes to a receiver.
     pub(crate) async fn begin_forwarding(&self, container: &Container) -> Result<Option<QueueConfig>> {
-        let origin = {
-            let record = container.record();
-            log_driver::is_forwarded(&record.spec.log).then(|| log_driver::origin(&record))
-        };
-        let Some(origin) = origin else { return Ok(None) };
+        let Some(origin) = origin(container) else { return Ok(None) };
         let failed = |error: gantry_logging::Error| Error::Start {
             message: format!("failed to initialize logging driver: {}", gantry_model::error::chain(&error)),
             exit_code: 128,
         };
         self.forwarders.begin(origin).await.map(Some).map_err(failed)
     }
+
+    /// Reads the log of a container without a file, if its plug-in can.
+    pub(super) async fn logs_of_plugin(
+        &self,
+        container: &Container,
+        options: LogOptions,
+    ) -> Result<Flow<LogLine>> {
+        let store = match origin(container) {
+            Some(origin) => Store::of(&origin, &self.context.config.plugins).await?,
+            None => None,
+        };
+        let unreadable =
+            || Error::NotImplemented("configured logging driver does not support reading".to_owned());
+        let store = store.ok_or_else(unreadable)?;
+        let LogOptions { since, until, tail, .. } = options;
+        let is_open = until.is_none_or(|until| until > Timestamp::now());
+        let follow = options.follow && is_open && container.run().is_some();
+        let entries = stream::once(async move { store.read(Selection { since, until, tail, follow }).await });
+        let lines = entries.map_ok(|entries| stream::try_unfold(entries, next_line)).try_flatten();
+        // A plug-in knows nothing of the streams that are wanted, and an old one nothing of `until`.
+        let lines = lines.try_filter(move |line| std::future::ready(wanted(&options, line)));
+        Ok(Box::pin(lines.map_err(Error::from).take_until(until_deadline(until.filter(|_| follow)))))
+    }
+}
+
+/// What a receiver may learn about a container; `None` if it has none.
+fn origin(container: &Container) -> Option<Origin> {
+    let record = container.record();
+    log_driver::is_forwarded(&record.spec.log).then(|| log_driver::origin(&record))
+}
+
+async fn next_line(mut entries: Entries) -> gantry_plugin::Result<Option<(LogLine, Entries)>> {
+    let Some(Stored { is_stderr, time, bytes }) = entries.next().await? else { return Ok(None) };
+    let stream = if is_stderr { StdStream::Stderr } else { StdStream::Stdout };
+    Ok(Some((LogLine { stream, time, bytes }, entries)))
 }

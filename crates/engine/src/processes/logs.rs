@@ -371,7 +371,7 @@ async fn pump(
     }
 }
 
-fn wanted(options: &LogOptions, line: &LogLine) -> bool {
+pub(super) fn wanted(options: &LogOptions, line: &LogLine) -> bool {
     let channel = match line.stream {
         StdStream::Stdout => options.stdout,
         StdStream::Stderr => options.stderr,
@@ -381,7 +381,7 @@ fn wanted(options: &LogOptions, line: &LogLine) -> bool {
         && options.until.is_none_or(|until| line.time <= until)
 }
 
-async fn until_deadline(until: Option<Timestamp>) {
+pub(super) async fn until_deadline(until: Option<Timestamp>) {
     match until {
         None => std::future::pending().await,
         Some(until) => {
