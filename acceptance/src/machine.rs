@@ -122,6 +122,7 @@ impl Machine {
             .arg("--cdi-spec-dir")
             .arg(self.path("cdi"));
         if self.owner == Owner::Root {
+            command.args(["--config-file", &self.write("daemon.json", "{}")]);
             command.arg("--data-root").arg(self.path("data")).args(["--cgroup-parent", self.pen.parent()]);
             command.arg("--host").arg(format!("unix://{}", self.docker.socket().display()));
         }

@@ -360,6 +360,11 @@ impl Playground {
         let node = self.node(number)?.clone();
         let mut args: Vec<String> = vec!["daemon".to_owned()];
         let mut flag = |name: &str, value: String| args.extend([name.to_owned(), value]);
+        // The settings of the host's own daemon are not for this one.
+        let settings = node.log.with_extension("settings");
+        fs::write(&settings, "{}")
+            .map_err(|source| Error::Io { act: format!("write {}", settings.display()), source })?;
+        flag("--config-file", settings.display().to_string());
         flag("--data-root", node.data.display().to_string());
         flag("--run-root", node.run.display().to_string());
         flag("--host", format!("unix://{}", node.socket.display()));

@@ -353,8 +353,17 @@ pub enum Invocation {
 /// The name of a setting in daemon.json (or its flag without dashes), and its value as text.
 type Pair = (String, String);
 
-/// Parses the command line, and reads the configuration file that it names.
+/// Parses the command line, and reads the configuration file that it names, or this user's usual one.
+pub fn of_command_line(args: &[String]) -> Result<Invocation, SettingsError> {
+    read_with(args, Some(file::usual()))
+}
+
+/// Parses the command line, and reads the configuration file only if it names one.
 pub fn read(args: &[String]) -> Result<Invocation, SettingsError> {
+    read_with(args, None)
+}
+
+fn read_with(args: &[String], usual: Option<PathBuf>) -> Result<Invocation, SettingsError> {
     let flags = match flags::parse(args)? {
         flags::Parsed::Help => return Ok(Invocation::Help),
         flags::Parsed::Version => return Ok(Invocation::Version),
@@ -363,7 +372,7 @@ pub fn read(args: &[String]) -> Result<Invocation, SettingsError> {
     let named =
         flags.iter().rev().find(|(name, _)| name == "config-file").map(|(_, value)| PathBuf::from(value));
     let mut settings = Settings::of_this_user();
-    let from_file = match named {
+    let from_file = match named.or(usual) {
         Some(path) => file::read(&path, &mut settings.warnings)?,
         None => Vec::new(),
     };

@@ -2,10 +2,19 @@
 
 use super::{Pair, SettingsError};
 use serde_json::Value;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// The file that the package's units name. It alone may be missing.
-const USUAL: &str = "/etc/gantry/daemon.json";
+/// The file that the package's units name. It may be missing.
+const OF_ROOT: &str = "/etc/gantry/daemon.json";
+
+/// The file that is read if no flag names one. It may be missing, too.
+pub(super) fn usual() -> PathBuf {
+    if rustix::process::geteuid().is_root() {
+        return OF_ROOT.into();
+    }
+    let home = || std::env::home_dir().unwrap_or_default().join(".config");
+    super::isolation::folder("XDG_CONFIG_HOME").unwrap_or_else(home).join("gantry/daemon.json")
+}
 
 /// Keys of the file that differ from the name of the flag.
 const RENAMED: [(&str, &str); 1] = [("host-gateway-ip", "host-gateway-ips")];
@@ -14,7 +23,10 @@ const RENAMED: [(&str, &str); 1] = [("host-gateway-ip", "host-gateway-ips")];
 /// value that has no effect.
 pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Pair>, SettingsError> {
     let text = match std::fs::read(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound && path == Path::new(USUAL) => {
+        Err(error)
+            if error.kind() == std::io::ErrorKind::NotFound
+                && [&*usual(), Path::new(OF_ROOT)].contains(&path) =>
+        {
             return Ok(Vec::new());
         }
         read => read.map_err(|source| SettingsError::ReadFile {

@@ -14,6 +14,7 @@ Where it keeps things
       --run-root DIR               State that ends with a reboot (default /run/gantry); also --exec-root
       --pidfile FILE               Write the process id there
       --config-file FILE           JSON with the keys of Docker's daemon.json; a warning at the start names those without effect
+                                   (default /etc/gantry/daemon.json; without root ~/.config/gantry/daemon.json)
       --gc KEY=VALUE               When what nothing uses is removed, repeatable: high=85, low=80, image-age=90d,
                                    keep-labels=KEY[=VALUE], enabled=false and more (docs/disk.md)
       --validate                   Read flags and file, say whether they are right, and end
@@ -49,7 +50,7 @@ Containers
       --selinux-enabled            Containers get labels of SELinux, each with categories of its own
       --default-ipc-mode MODE      private (default) or shareable; also --default-cgroupns-mode private or host
       --log-driver NAME            json-file (default), local, none, journald, syslog, fluentd, gelf, splunk, or a plug-in
-      --log-opt KEY=VALUE          Option of the log driver: max-size, max-file, compress
+      --log-opt KEY=VALUE          Option of the log driver, such as max-size, tag or syslog-address
 
 Networks
       --dns ADDRESS                DNS server of containers, repeatable; also --dns-opt, --dns-search

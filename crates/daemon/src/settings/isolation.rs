@@ -19,7 +19,7 @@ pub struct Isolation {
 }
 
 /// A folder by the XDG Base Directory Specification, which ignores relative paths.
-fn folder(variable: &str) -> Option<PathBuf> {
+pub(super) fn folder(variable: &str) -> Option<PathBuf> {
     std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute())
 }
 
