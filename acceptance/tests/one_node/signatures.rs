@@ -46,8 +46,14 @@ fn signatures_of_cosign(_: &Nodes) {
     desk.is_refused(&tagged, "its certificate is that of");
     desk.needs(json!([{"authority": "bert.crt"}]));
     desk.is_refused(&tagged, "its certificate is not trusted");
+    let both =
+        [json!({"authority": "root.crt", "identity": "anna@example.test"}), json!({"key": "anna.pub"})];
+    desk.policy(json!([{"images": "*", "needs": "all", "signers": both}]));
+    desk.is_refused(&tagged, "fits anna.pub, but its key counts for another signer");
 
     desk.needs(json!([{"key": "anna.pub"}]));
+    desk.nodes.docker(1).ok(&format!("pull --all-tags {}", desk.name("tagged")));
+    assert!(desk.verify(&format!("--format json {tagged}")).contains(r#""Signer":"anna.pub""#));
     let other = desk.push_other("tagged");
     let place = |tag: &str| format!("tagged/manifests/{}.sig", desk.digest("tagged", tag).replace(':', "-"));
     desk.put(&place("other"), &desk.get(&place("1")));
@@ -110,7 +116,8 @@ fn signatures_of_notation(_: &Nodes) {
     }
 }
 
-fn no_way_to_pull_without_signatures(_: &Nodes) {
+fn no_way_to_pull_without_signatures(plain: &Nodes) {
+    assert!(plain.cli(1).fails("image verify app").err.contains("has no signature policy"));
     let desk = Desk::new();
     let (docker, pushed, (old, asked)) = (desk.nodes.docker(1), desk.push("team/app"), desk.old_registry());
     let image = format!("{old}/team/app:1");
@@ -135,6 +142,8 @@ fn no_way_to_pull_without_signatures(_: &Nodes) {
         wait::that(errors.contains(&told), errors)
     });
     docker.ok("service rm app");
+    assert!(docker.ok("events --since 1h --until 0s -f event=refuse").contains(&told));
+    assert!(docker.ok("info").contains("policy.json"));
     let asked: Vec<String> = asked.try_iter().collect();
     assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");
     desk.is_refused(&pushed, "the rule for * accepts no image");
@@ -144,6 +153,7 @@ fn no_way_to_pull_without_signatures(_: &Nodes) {
     assert_eq!(docker.ok(&format!("run --rm {image} echo signed")), "signed");
     desk.write("policy.json", "{");
     assert!(docker.fails(&format!("pull {image}")).err.contains("read the signature policy"));
+    assert!(docker.try_run(["info"]).err.contains("No image can be pulled"));
     desk.policy(json!([free]));
     docker.ok(&format!("pull {pushed}"));
     assert!(

@@ -120,6 +120,15 @@ impl Client {
         Client::at(mirror, reference, Access::Pull, None, registries).await
     }
 
+    /// Whether it asks a mirror, and not the registry of its name.
+    pub fn is_of_mirror(&self) -> bool {
+        let host = self.base.split_once("://").map(|(_, host)| host);
+        self.registries
+            .before(self.reference.domain())
+            .iter()
+            .any(|mirror| Some(mirror.host.as_str()) == host)
+    }
+
     async fn at(
         endpoint: Endpoint,
         reference: &Reference,

@@ -99,7 +99,7 @@ impl Store {
     ) -> Result<Vec<Pulled>> {
         let tags = self.tags_from_any(repository, options).await?;
         let mut pulled = Vec::with_capacity(tags.len());
-        for tag in tags {
+        for tag in tags.into_iter().filter(|tag| !is_of_signatures(tag)) {
             let reference = repository.with_tag(&tag)?;
             pulled.push(self.pull(&reference, options, Arc::clone(&progress)).await?);
         }
@@ -540,4 +540,10 @@ fn check_layers(reference: &Reference, manifest: &Manifest, config: &ImageConfig
         return Err(wrong(format!("it has {layers} layers, more than the {MAX_LAYERS} that can be mounted")));
     }
     Ok(())
+}
+
+/// Whether a tag is `sha256-DIGEST`, perhaps with an ending such as `.sig`. Signatures are kept there, and no images.
+fn is_of_signatures(tag: &str) -> bool {
+    let digest = tag.split('.').next().unwrap_or_default().strip_prefix("sha256-");
+    digest.is_some_and(|hex| hex.len() == 64 && hex.bytes().all(|digit| digit.is_ascii_hexdigit()))
 }

@@ -1,14 +1,15 @@
 //! Signed images: whose signatures an image needs, and whether it has them (docs/signatures.md).
 //!
 //! `policy` finds the rule for a name. `find` fetches what the registry has, and `cosign` and `notation` read it into one
-//! form, a [`Signature`] that is known to be about the right digest. `signer` says who has made it. Everything from the
-//! registry is foreign: it is limited in number and size, and a signature that can't be read is only one that does not count.
+//! form, a [`Signature`] that is known to be about the right digest. `signer` says who has made it, and `tally` for whom it
+//! counts. Everything from the registry is foreign: it is limited in number and size, and a signature that can't be read is only one that does not count.
 
 mod cosign;
 mod find;
 mod notation;
 mod policy;
 mod signer;
+mod tally;
 
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
@@ -18,6 +19,7 @@ use rustls::pki_types::CertificateDer;
 use crate::client::Client;
 pub(crate) use policy::Rule;
 pub use policy::{Policy, PolicyError};
+use tally::Tally;
 
 /// The most reasons in an error, and the most characters of each.
 const REASONS: usize = 5;
@@ -46,6 +48,20 @@ pub enum SignatureError {
         "verify {0}: no rule needs a signature for this name (see signature-policy in the daemon's settings)"
     )]
     NoRule(String),
+    /// There are no rules at all.
+    #[error(
+        "verify {0}: this daemon has no signature policy, and pulls every image (set signature-policy in daemon.json)"
+    )]
+    NoPolicy(String),
+}
+
+/// A pull that the policy has stopped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The image's name.
+    pub image: String,
+    /// The error that the one who pulled has got.
+    pub reason: String,
 }
 
 /// A signature that a rule accepts.
@@ -88,46 +104,51 @@ impl Rule {
         reference: &Reference,
         digests: &[Digest],
     ) -> Result<Vec<Accepted>, SignatureError> {
-        let (mut accepted, mut reasons) = (vec![None; self.signers.len()], Vec::new());
-        let now = Timestamp::now();
+        let (mut tally, now) = (Tally::new(self.signers.len()), Timestamp::now());
         for digest in digests.iter().filter(|_| !self.signers.is_empty()) {
             for reading in find::all(client, digest, now).await {
                 match reading {
-                    Ok(signature) => self.judge(&signature, digest, now, &mut accepted, &mut reasons),
-                    Err(why) => reasons.push(why),
+                    Ok(signature) => self.judge(&signature, digest, now, &mut tally),
+                    Err(why) => tally.reasons.push((None, why)),
                 }
                 // Some hundred signatures of RSA take a while.
                 tokio::task::yield_now().await;
             }
-            if self.is_met(accepted.iter().flatten().count()) {
-                return Ok(accepted.into_iter().flatten().collect());
+            let accepted: Vec<Accepted> = tally.accepted().into_iter().flatten().cloned().collect();
+            if self.is_met(accepted.len()) {
+                return Ok(accepted);
             }
         }
-        let missing = self.signers.iter().zip(&accepted).filter(|(_, found)| found.is_none());
-        let missing: Vec<&str> = missing.map(|(signer, _)| signer.name.as_str()).collect();
-        let (image, rule) = (reference.familiar(), self.images.clone());
-        Err(SignatureError::Refused {
-            image,
-            rule,
-            wanted: self.wanted(&missing),
-            found: told(reasons, &missing),
-        })
+        Err(self.refusal(reference, &tally))
     }
 
-    fn judge(
-        &self,
-        signature: &Signature,
-        digest: &Digest,
-        now: Timestamp,
-        accepted: &mut [Option<Accepted>],
-        reasons: &mut Vec<String>,
-    ) {
-        for (signer, place) in self.signers.iter().zip(accepted).filter(|(_, place)| place.is_none()) {
+    fn judge(&self, signature: &Signature, digest: &Digest, now: Timestamp, tally: &mut Tally) {
+        for (number, signer) in self.signers.iter().enumerate() {
             let (name, format) = (&signer.name, signature.format);
-            match signer.has_made(signature, now) {
-                Ok(()) => *place = Some(Accepted { signer: name.clone(), format, digest: *digest }),
-                Err(why) => reasons.push(format!("a signature ({format}) is not by {name}: {why}")),
-            }
+            let why = match signer.has_made(signature, now) {
+                Ok(key) => {
+                    tally.fitting[number]
+                        .push((key, Accepted { signer: name.clone(), format, digest: *digest }));
+                    // This is told only if the signer is missing all the same.
+                    format!("a signature ({format}) fits {name}, but its key counts for another signer")
+                }
+                Err(why) => format!("a signature ({format}) is not by {name}: {why}"),
+            };
+            tally.reasons.push((Some(number), why));
+        }
+    }
+
+    fn refusal(&self, reference: &Reference, tally: &Tally) -> SignatureError {
+        let accepted = tally.accepted();
+        let missing = self.signers.iter().zip(&accepted).filter(|(_, found)| found.is_none());
+        let missing: Vec<&str> = missing.map(|(signer, _)| signer.name.as_str()).collect();
+        let reasons =
+            tally.reasons.iter().filter(|(signer, _)| signer.is_none_or(|at| accepted[at].is_none()));
+        SignatureError::Refused {
+            image: reference.familiar(),
+            rule: self.images.clone(),
+            wanted: self.wanted(&missing),
+            found: told(reasons.map(|(_, why)| why.clone()).collect(), &missing),
         }
     }
 }

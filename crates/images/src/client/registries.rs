@@ -28,6 +28,8 @@ pub struct Registries {
     pub proxies: Proxies,
     /// The file that says whose signatures images need.
     pub signature_policy: Option<PathBuf>,
+    /// Who hears of the pulls that it stops.
+    pub refusals: Option<tokio::sync::mpsc::Sender<crate::signature::Refusal>>,
     /// How long an answer may take.
     pub patience: Patience,
 }
@@ -40,6 +42,7 @@ impl Default for Registries {
             mirrors: Vec::new(),
             proxies: Proxies::default(),
             signature_policy: None,
+            refusals: None,
             patience: Patience::default(),
         }
     }

@@ -1,13 +1,14 @@
 //! Checking the signatures of an image at its registry, for a pull or for somebody who only asks.
 
 use gantry_model::digest::Digest;
+use gantry_model::error::chain;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 
 use super::{PullOptions, blocking, next_may_do_better, told};
 use crate::client::{Access, Client, Fetched, Registries};
 use crate::error::Result;
-use crate::signature::{Accepted, Policy, SignatureError};
+use crate::signature::{Accepted, Policy, Refusal, SignatureError};
 use crate::store::Store;
 
 /// An image that meets its rule.
@@ -21,9 +22,25 @@ pub struct Verified {
     pub signatures: Vec<Accepted>,
 }
 
-/// Refuses an image that lacks the signatures that its name needs; `None` if it needs none. `top` is what the name leads to,
-/// and `chosen` is the manifest in it for one platform. The policy is read each time, so a change needs no restart.
+/// Stops a pull of an image that lacks the signatures that its name needs. `top` is what the name leads to, and `chosen` is the
+/// manifest in it for one platform.
 pub(super) async fn admit(
+    client: &Client,
+    reference: &Reference,
+    (top, chosen): (&Fetched, &Fetched),
+    registries: &Registries,
+) -> Result<()> {
+    let Err(error) = check(client, reference, (top, chosen), registries).await else { return Ok(()) };
+    // After a mirror, the registry itself is asked.
+    if let Some(refusals) = registries.refusals.as_ref().filter(|_| !client.is_of_mirror()) {
+        // Without a listener, the one who pulls is still told.
+        let _ = refusals.send(Refusal { image: reference.familiar(), reason: chain(&error) }).await;
+    }
+    Err(error)
+}
+
+/// The signatures that count; `None` if the name needs none. The policy is read each time, so a change needs no restart.
+async fn check(
     client: &Client,
     reference: &Reference,
     (top, chosen): (&Fetched, &Fetched),
@@ -44,6 +61,9 @@ impl Store {
     /// Checks an image as a pull would, without fetching it. A name that needs no signature is an error.
     pub async fn verify(&self, reference: &Reference, options: &PullOptions) -> Result<Verified> {
         let (reference, registries) = (reference.clone().with_default_tag(), &options.registries);
+        if registries.signature_policy.is_none() {
+            return Err(SignatureError::NoPolicy(reference.familiar()).into());
+        }
         for mirror in registries.before(reference.domain()) {
             let host = mirror.host.clone();
             let result = match Client::at_mirror(mirror, &reference, registries).await {
@@ -68,7 +88,7 @@ impl Store {
         let top = client.manifest(&reference.selector()).await?;
         let platform = options.platform.clone().unwrap_or_else(Platform::host);
         let (chosen, _) = self.choose(client, reference, &top, &platform).await?;
-        let verified = admit(client, reference, (&top, &chosen), &options.registries).await?;
+        let verified = check(client, reference, (&top, &chosen), &options.registries).await?;
         Ok(verified.ok_or_else(|| SignatureError::NoRule(reference.familiar()))?)
     }
 }

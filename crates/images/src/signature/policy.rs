@@ -67,6 +67,19 @@ enum Names {
     Beginning(String),
 }
 
+impl Names {
+    /// Whether all the other names are among these.
+    fn cover(&self, others: &Names) -> bool {
+        match (self, others) {
+            (Names::One(one), Names::One(other)) => one == other,
+            (Names::One(_), Names::Beginning(_)) => false,
+            (Names::Beginning(beginning), Names::One(other) | Names::Beginning(other)) => {
+                other.starts_with(beginning)
+            }
+        }
+    }
+}
+
 impl Policy {
     /// Reads the file, and the keys and certificates that it names. Blocks.
     pub fn read(path: &Path) -> Result<Policy, PolicyError> {
@@ -77,19 +90,26 @@ impl Policy {
                 let images = written.images.clone();
                 Rule::new(written, folder).map_err(|why| format!("the rule for {images}: {why}"))
             };
-            Ok(Policy(file.rules.into_iter().map(rule).collect::<Result<_, _>>()?))
+            let rules: Vec<Rule> = file.rules.into_iter().map(rule).collect::<Result<_, _>>()?;
+            for (place, rule) in rules.iter().enumerate() {
+                if let Some(earlier) = rules[..place].iter().find(|earlier| earlier.names.cover(&rule.names))
+                {
+                    let (images, earlier) = (&rule.images, &earlier.images);
+                    return Err(format!(
+                        "the rule for {images} never counts, because that for {earlier} comes first"
+                    )
+                    .into());
+                }
+            }
+            Ok(Policy(rules))
         };
         read().map_err(|source| PolicyError { path: path.to_owned(), source })
     }
 
     /// The rule for an image; `None` if it needs no signature.
     pub(crate) fn into_rule(self, reference: &Reference) -> Option<Rule> {
-        let name = canonical(reference);
-        let fits = |rule: &Rule| match &rule.names {
-            Names::One(one) => name == *one,
-            Names::Beginning(beginning) => name.starts_with(beginning),
-        };
-        self.0.into_iter().find(fits).filter(|rule| rule.needs != Needs::Nothing)
+        let name = Names::One(canonical(reference));
+        self.0.into_iter().find(|rule| rule.names.cover(&name)).filter(|rule| rule.needs != Needs::Nothing)
     }
 }
 
@@ -191,6 +211,11 @@ mod tests {
             (r#"{"images": "reg.example/app:1"}"#, "without a tag"),
             (r#"{"images": "reg.example/app*"}"#, "expected *"),
             (r#"{"images": "*", "signer": []}"#, "unknown field `signer`"),
+            (
+                r#"{"images": "reg.example/*", "needs": "nothing"}, {"images": "REG.example/team/*"}"#,
+                "never counts",
+            ),
+            (r#"{"images": "*", "signers": [{"key": "/dev/null"}]}"#, "no PUBLIC KEY"),
             (r#"{"images": "*", "needs": "all"}"#, "names none"),
             (r#"{"images": "*", "signers": [{"key": "none.pub"}]}"#, "none.pub"),
             (

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
 use serde::Deserialize;
 use x509_parser::objects::{oid_registry, oid2abbrev};
@@ -56,38 +56,44 @@ impl Signer {
         let Written { name, key, authority, identity, subject } = written;
         let failed =
             |path: &Path, why: &dyn std::fmt::Display| format!("read {}: {why}", folder.join(path).display());
-        let (file, proof) =
-            match (&key, &authority) {
-                (Some(path), None) if identity.is_none() && subject.is_empty() => {
-                    let der = SubjectPublicKeyInfoDer::from_pem_file(folder.join(path))
-                        .map_err(|why| failed(path, &why))?;
-                    let (_, info) = SubjectPublicKeyInfo::from_der(&der).map_err(|why| failed(path, &why))?;
-                    (path, Proof::Key(Key::of(&info).map_err(|why| failed(path, &why))?))
+        let (file, proof) = match (&key, &authority) {
+            (Some(path), None) if identity.is_none() && subject.is_empty() => {
+                let der =
+                    SubjectPublicKeyInfoDer::from_pem_file(folder.join(path)).map_err(|why| match why {
+                        pem::Error::NoItemsFound => {
+                            failed(path, &"it has no PUBLIC KEY; a private one does not belong here")
+                        }
+                        why => failed(path, &why),
+                    })?;
+                let (_, info) = SubjectPublicKeyInfo::from_der(&der).map_err(|why| failed(path, &why))?;
+                (path, Proof::Key(Key::of(&info).map_err(|why| failed(path, &why))?))
+            }
+            (None, Some(path)) => {
+                let all = CertificateDer::pem_file_iter(folder.join(path)).and_then(Iterator::collect);
+                let authorities: Vec<_> = all.map_err(|why| failed(path, &why))?;
+                if authorities.is_empty() {
+                    return Err(failed(path, &"it has no certificate"));
                 }
-                (None, Some(path)) => {
-                    let all = CertificateDer::pem_file_iter(folder.join(path)).and_then(Iterator::collect);
-                    let authorities: Vec<_> = all.map_err(|why| failed(path, &why))?;
-                    if authorities.is_empty() {
-                        return Err(failed(path, &"it has no certificate"));
-                    }
-                    (
-                        path,
-                        Proof::Certificate {
-                            authorities,
-                            holder: Holder { identity: identity.clone(), subject },
-                        },
-                    )
-                }
-                _ => return Err(
+                (
+                    path,
+                    Proof::Certificate {
+                        authorities,
+                        holder: Holder { identity: identity.clone(), subject },
+                    },
+                )
+            }
+            _ => {
+                return Err(
                     "a signer has either a key or an authority; identity and subject go with an authority"
                         .to_owned(),
-                ),
-            };
+                );
+            }
+        };
         Ok(Signer { name: name.or(identity).unwrap_or_else(|| file.display().to_string()), proof })
     }
 
-    /// Says why a signature is not this signer's.
-    pub fn has_made(&self, signature: &Signature, now: Timestamp) -> Result<(), String> {
+    /// Returns the bytes of the key that has made a signature, or says why it is not this signer's.
+    pub fn has_made(&self, signature: &Signature, now: Timestamp) -> Result<Vec<u8>, String> {
         let (authorities, holder) = match &self.proof {
             Proof::Key(key) => return key.has_made(signature),
             Proof::Certificate { authorities, holder } => (authorities, holder),
@@ -183,7 +189,7 @@ impl Key {
     }
 
     /// The key alone decides about the algorithms. What a signature says about them is not believed.
-    fn has_made(&self, signature: &Signature) -> Result<(), String> {
+    fn has_made(&self, signature: &Signature) -> Result<Vec<u8>, String> {
         use ring::signature::*;
         let algorithms: &[&'static dyn VerificationAlgorithm] = match (signature.family, self.kind) {
             (Family::Cosign, Kind::P256) => &[&ECDSA_P256_SHA256_ASN1],
@@ -201,6 +207,10 @@ impl Key {
                 .verify(&signature.message, &signature.value)
                 .is_ok()
         };
-        if algorithms.iter().any(fits) { Ok(()) } else { Err("the key does not fit".to_owned()) }
+        if algorithms.iter().any(fits) {
+            Ok(self.bytes.clone())
+        } else {
+            Err("the key does not fit".to_owned())
+        }
     }
 }

@@ -13,6 +13,9 @@ pub struct Arguments {
     /// Verify for this platform instead of the daemon's
     #[arg(long)]
     platform: Option<String>,
+    /// `json` prints the answer of the API
+    #[arg(long, value_parser = ["json"])]
+    format: Option<String>,
     /// Image
     #[arg(value_name = "NAME[:TAG|@DIGEST]")]
     image: String,
@@ -20,11 +23,15 @@ pub struct Arguments {
 
 /// Prints who has signed an image. Fails if the daemon would refuse it, or has no rule for it.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let Arguments { platform, image } = arguments;
+    let Arguments { platform, format, image } = arguments;
     let call =
         Call::get("/gantry/signatures").query(Query::new().set("name", &image).option("platform", platform));
     let call = call.header_option("X-Registry-Auth", context.config()?.header_for(&image)?);
     let verified: Verified = context.client.json(call).await?;
+    if format.is_some() {
+        table::line(&serde_json::json!(verified).to_string());
+        return Ok(());
+    }
     table::line(&format!("Digest: {}\nRule: {}", verified.digest, verified.rule));
     for signature in verified.signatures {
         let part = if signature.signs == verified.digest {
