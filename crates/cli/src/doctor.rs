@@ -8,6 +8,7 @@ mod host;
 mod kernel;
 mod network;
 mod paths;
+mod rootless;
 
 use crate::context::Context;
 use crate::error::Result;
@@ -91,10 +92,18 @@ pub struct Args {
 pub async fn run(context: &Context, args: &Args) -> Result<ExitCode> {
     let daemon = paths::Daemon::ask(&context.client).await;
     let told = args.data_root.clone().or_else(|| daemon.data_root());
-    let data_root = told.unwrap_or_else(|| PathBuf::from("/var/lib/gantry"));
-    let mut findings = kernel::findings(&data_root);
+    let is_root = rustix::process::geteuid().is_root();
+    let is_rootless = daemon.is_rootless().unwrap_or(!is_root);
+    let data_root =
+        told.unwrap_or_else(|| if is_rootless { rootless::data_root() } else { "/var/lib/gantry".into() });
+    let mut findings = kernel::findings();
+    findings.extend(is_root.then(|| kernel::overlay(&data_root)));
     findings.extend(host::findings(&data_root));
-    findings.extend(network::findings(daemon.is_running()));
+    match (is_root, is_rootless) {
+        (true, _) => findings.extend(network::findings(daemon.is_running())),
+        (false, true) => findings.extend(rootless::findings()),
+        (false, false) => findings.push(host::not_root()),
+    }
     findings.extend(daemon.findings());
     findings.retain(|f| !args.quiet || f.verdict != Verdict::Ok);
     if args.format == "json" {

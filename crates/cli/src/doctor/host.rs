@@ -10,18 +10,17 @@ const GIB: u64 = 1 << 30;
 
 /// All findings of this group.
 pub fn findings(data_root: &Path) -> Vec<Finding> {
-    let mut found = Vec::new();
-    if !rustix::process::geteuid().is_root() {
-        found.push(Finding::warn(
-            "host user",
-            "not root",
-            "what needs root is reported as failing below",
-            "run gantry doctor as root",
-        ));
-    }
-    found.push(clock());
-    found.extend(disk(data_root));
-    found
+    std::iter::once(clock()).chain(disk(data_root)).collect()
+}
+
+/// An ordinary user looks at the daemon of root.
+pub fn not_root() -> Finding {
+    Finding::warn(
+        "host user",
+        "not root",
+        "overlayfs and the network are not checked",
+        "run gantry doctor as root",
+    )
 }
 
 fn clock() -> Finding {

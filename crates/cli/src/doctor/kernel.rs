@@ -14,11 +14,10 @@ const CONTROLLERS: &[(&str, &str)] = &[
     ("pids", "--pids-limit: a fork bomb in a container takes the host down"),
 ];
 
-/// All findings of this group.
-pub fn findings(data_root: &Path) -> Vec<Finding> {
+/// The findings of this group that need no root.
+pub fn findings() -> Vec<Finding> {
     let mut found = vec![version()];
     found.extend(namespaces());
-    found.push(overlay(data_root));
     found.push(seccomp());
     found.push(pidfd());
     found.extend(cgroups());
@@ -69,7 +68,7 @@ fn namespaces() -> Vec<Finding> {
 }
 
 /// Really mounts an overlay, without attaching it to any path.
-fn overlay(data_root: &Path) -> Finding {
+pub fn overlay(data_root: &Path) -> Finding {
     let place = data_root.ancestors().find(|p| p.is_dir()).unwrap_or(Path::new("/"));
     let folder = place.join(format!(".gantry-doctor-{}", std::process::id()));
     let outcome = try_overlay(&folder);
@@ -83,7 +82,7 @@ fn overlay(data_root: &Path) -> Finding {
             "kernel overlayfs",
             why,
             "containers do not start: their root is an overlay",
-            "put the data root on ext4, xfs or btrfs, and use a kernel with CONFIG_OVERLAY_FS; run this as root",
+            "put the data root on ext4, xfs or btrfs, and use a kernel with CONFIG_OVERLAY_FS",
         ),
     }
 }

@@ -6,6 +6,46 @@ use crate::client::Client;
 use serde_json::Value;
 use std::path::PathBuf;
 
+/// Words by which a warning of the daemon is known; then its name here, what it costs, and what to do.
+const WARNINGS: [(&str, &str, &str, &str); 6] = [
+    (
+        " has no effect: ",
+        "daemon setting",
+        "it is passed over",
+        "nothing, or take the setting out of the daemon's file or flags",
+    ),
+    (
+        " fills up: ",
+        "daemon disk",
+        "pulls and writes of containers will fail",
+        "see what stays, and why: `gantry system df`",
+    ),
+    (
+        "No cgroups are delegated",
+        "daemon cgroups",
+        "containers have no limits",
+        "run the daemon as a user's service of systemd, on a host with cgroup v2",
+    ),
+    (
+        "No image can be pulled",
+        "daemon signatures",
+        "every pull fails",
+        "mend the file; the daemon needs no restart",
+    ),
+    (
+        "A description of devices",
+        "daemon devices",
+        "containers can't get these devices",
+        "mend the file, or let the vendor's tool write it again",
+    ),
+    (
+        "Log lines wait",
+        "daemon logs",
+        "lines are dropped when the buffer is full, and 24 hours after their container's end",
+        "start the receiver, or give the container other log options",
+    ),
+];
+
 /// The daemon's answers, or why there are none.
 pub struct Daemon {
     info: Result<Value, String>,
@@ -25,6 +65,12 @@ impl Daemon {
     /// Whether it answered.
     pub fn is_running(&self) -> bool {
         self.info.is_ok()
+    }
+
+    /// Whether an ordinary user runs it; `None` if it did not answer.
+    pub fn is_rootless(&self) -> Option<bool> {
+        let mut options = self.info.as_ref().ok()?["SecurityOptions"].as_array()?.iter();
+        Some(options.any(|option| option == "name=rootless"))
     }
 
     /// Where it keeps its data, if that folder is on this machine.
@@ -95,15 +141,10 @@ fn of_alert(alert: &Value) -> Option<Finding> {
 /// A warning of the daemon about itself, as in `docker info`.
 fn warning(text: &str) -> Finding {
     let text = text.strip_prefix("WARNING: ").unwrap_or(text);
-    if text.contains(" has no effect: ") {
-        let remedy = "nothing, or take the setting out of the daemon's file or flags";
-        return Finding::warn("daemon setting", text, "it is passed over", remedy);
+    match WARNINGS.iter().find(|(words, ..)| text.contains(words)) {
+        Some((_, name, cost, remedy)) => Finding::warn(name, text, cost, remedy),
+        None => Finding::warn("daemon warning", text, "what the text says", "see the daemon's log"),
     }
-    if text.contains(" fills up: ") {
-        let remedy = "see what stays, and why: `gantry system df`";
-        return Finding::warn("daemon disk", text, "pulls and writes of containers will fail", remedy);
-    }
-    Finding::warn("daemon warning", text, "what the text says", "see the daemon's log")
 }
 
 fn name(node: &Value) -> &str {

@@ -1,0 +1,65 @@
+//! What the daemon of an ordinary user needs: subordinate ids, user namespaces, and three programs.
+
+use super::Finding;
+use gantry_linux::userns::subordinate;
+use std::path::PathBuf;
+
+const COST: &str = "a daemon without root does not start";
+
+/// Where such a daemon keeps its data.
+pub fn data_root() -> PathBuf {
+    let given = std::env::var_os("XDG_DATA_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    given.unwrap_or_else(|| std::env::home_dir().unwrap_or_default().join(".local/share")).join("gantry")
+}
+
+/// All findings of this group.
+pub fn findings() -> Vec<Finding> {
+    let programs = [("newuidmap", "uidmap"), ("newgidmap", "uidmap"), ("pasta", "passt")];
+    let ids = ["/etc/subuid", "/etc/subgid"].map(ids);
+    ids.into_iter()
+        .chain([namespaces()])
+        .chain(programs.map(|(name, package)| program(name, package)))
+        .collect()
+}
+
+fn read(path: &str) -> String {
+    std::fs::read_to_string(path).unwrap_or_default()
+}
+
+fn ids(path: &str) -> Finding {
+    let (uid, accounts) = (rustix::process::geteuid().as_raw().to_string(), read("/etc/passwd"));
+    let own = accounts.lines().find(|line| line.split(':').nth(2) == Some(&uid));
+    let name = own.and_then(|line| line.split(':').next()).unwrap_or(&uid);
+    let ranges = subordinate(&read(path), |owner| owner == name || owner == uid);
+    match ranges.iter().map(|(_, count)| u64::from(*count)).sum::<u64>() {
+        0 => {
+            let remedy = format!("let root add a line such as {name}:100000:65536");
+            Finding::fail("rootless ids", format!("{path} has none for {name}"), COST, &remedy)
+        }
+        count => Finding::ok("rootless ids", format!("{count} in {path}")),
+    }
+}
+
+fn namespaces() -> Finding {
+    // Only the kernels of Debian and its heirs have the second setting.
+    let settings = ["user.max_user_namespaces", "kernel.unprivileged_userns_clone"];
+    match settings.iter().find(|name| read(&format!("/proc/sys/{}", name.replace('.', "/"))).trim() == "0") {
+        Some(name) => Finding::fail(
+            "rootless namespaces",
+            format!("{name} is 0"),
+            COST,
+            "let root raise it with sysctl",
+        ),
+        None => Finding::ok("rootless namespaces", "ordinary users may make them"),
+    }
+}
+
+fn program(name: &str, package: &str) -> Finding {
+    let (title, folders) = (format!("rootless {name}"), std::env::var_os("PATH").unwrap_or_default());
+    match std::env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file()) {
+        Some(path) => Finding::ok(&title, path.display().to_string()),
+        None => {
+            Finding::fail(&title, "it is not in PATH", COST, &format!("install Debian's package {package}"))
+        }
+    }
+}
