@@ -42,7 +42,7 @@ fn one_holder((): &()) {
     let create = "service create -d --no-resolve-image --generic-resource";
     docker.ok(&format!("{create} gpu=1 --generic-resource seat=2 --name train sample:1"));
     let train = task_of(&machine, "train");
-    assert_eq!(machine.exec(&train, SHOW), "/dev/gpu0 test.org/gpu=GPU-aa 2");
+    assert_eq!(machine.exec(&train, SHOW), "/dev/gpu0 GPU-aa 2");
     let task = &docker.list("tasks").unwrap()[0];
     // The stock client sends the kinds in any order.
     let mut assigned = task["AssignedGenericResources"].as_array().into_iter().flatten();
@@ -98,4 +98,11 @@ fn vanishing((): &()) {
     await_text("device remove test.org/gpu=1 (containers=user,", events);
     assert_eq!(offers(), "null");
     refuses(docker, "run --rm --gpus all sample:1 true", "gpu0 is gone");
+    refuses(docker, "run --rm --device test.org/gpu=0 sample:1 true", "a requested device is missing");
+    machine.write(
+        "cdi/slip.yaml",
+        "{kind: test.org/fpga, devices: [{name: a, containerEdits: {devicenodes: []}}]}",
+    );
+    let warnings = docker.try_run(["info"]).err;
+    assert!(warnings.contains("slip.yaml") && warnings.contains("unknown field `devicenodes`"), "{warnings}");
 }

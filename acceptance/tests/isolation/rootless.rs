@@ -79,9 +79,18 @@ fn limits((): &()) {
         answer.err
     );
 
-    let machine = Machine::up(Owner::User, "");
-    let docker = &machine.docker;
+    let doctor = |machine: &Machine| finish(machine.of_user().args(["gantry", "doctor"]));
+    let told = doctor(&stranger);
+    assert!(told.code == 1 && told.out.contains("/etc/subuid has none for tenant"), "{told:?}");
+
+    let mut machine = Machine::new(Owner::User, "");
+    machine.write("user/.config/gantry/daemon.json", r#"{"log-driver": "local"}"#);
+    machine.start();
+    let (docker, told) = (&machine.docker, doctor(&machine));
+    assert!(told.code == 0 && told.out.contains("rootless pasta"), "{told:?}");
+    crate::users::shares_ipc(&machine);
     let info = docker.try_run(["info"]);
+    assert!(info.out.contains("Logging Driver: local"), "it reads the user's settings: {info:?}");
     assert!(info.out.contains("rootless") && info.err.contains("No cgroups"), "{info:?}");
     docker.ok("run -d --name box sample:1");
     for line in ["run -m 64m sample:1", "update --cpus 1 box", "pause box", "top box"] {

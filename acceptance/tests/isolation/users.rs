@@ -44,9 +44,23 @@ fn remapped((): &()) {
     for flag in ["--privileged", "--network host", "--pid host"] {
         refuses(&docker, &format!("run --rm {flag} sample:1 true"), "incompatible with user namespaces");
     }
+    shares_ipc(&machine);
+    refuses(&docker, "run --rm --user 100000 sample:1 true", "has only the ids 0 to 65535");
+    let file = machine.write("app/Dockerfile", "FROM sample:1\nRUN true\n");
+    refuses(
+        &machine.cli(),
+        &format!("build --network host {}", file.trim_end_matches("Dockerfile")),
+        "build without it",
+    );
     machine.stop("KILL");
     machine.start();
     assert_eq!(machine.exec("web", "awk '{print $2}' /proc/self/uid_map"), "200000");
+}
+
+/// `--ipc host` works, although the container may not mount the host's queues.
+pub fn shares_ipc(machine: &Machine) {
+    let show = "readlink /proc/self/ns/ipc";
+    assert_eq!(machine.run("--ipc host", show), machine.sh(show));
 }
 
 fn remapped_owners((): &()) {
@@ -131,7 +145,11 @@ fn private((): &()) {
     machine.start();
     cli.ok("run -d --name two --userns auto -v data:/data sample:1");
     docker.ok("run -d --name plain sample:1");
-    assert_eq!(["one", "two", "plain"].map(root), ["1879048192", "1879113728", "0"]);
+    assert_eq!(
+        ["one", "two", "plain"].map(root),
+        ["1879113728", "1879179264", "0"],
+        "the first block is for userns-remap"
+    );
     assert_eq!(machine.exec("two", "cat /data/file"), "1");
     refuses(
         &cli,

@@ -73,9 +73,12 @@ fn a_receiver_comes_back(nodes: &Nodes) {
         drop(rsyslog);
         docker.ok_args(&["exec", name, "sh", "-c", "seq 50 >/proc/1/fd/1"]);
         await_event(nodes, name, "log_failed");
+        let is_told = || docker.try_run(["info"]).err.contains(&format!("(container {name}): "));
+        assert!(is_told(), "{:?}", docker.try_run(["info"]));
         let rsyslog = Receiver::rsyslog(nodes);
         assert_counts_to(&numbers(&rsyslog.await_that(name, |found| numbers(found).len() >= 50)), 50);
         await_event(nodes, name, "log_resumed");
+        assert!(!is_told());
     }
 }
 

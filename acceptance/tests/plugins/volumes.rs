@@ -199,6 +199,10 @@ fn in_a_cluster(_: &()) {
         let told = docker.ok("service ps --no-trunc s");
         wait::that(told.contains("missing plugin on 2 nodes: volume driver shelf"), told)
     });
+    bench.refuses(
+        "service create -d --no-resolve-image --log-driver syslog --log-opt adress=x sample:1",
+        &["unknown log opt 'adress'"],
+    );
     let (_plugin, store) = start(&bench, "global");
     cluster::running(&bench.nodes, 1, "s", 1);
     docker.ok(&format!(

@@ -156,6 +156,8 @@ impl Daemon {
             Some(folder) => folder.trouble().iter().for_each(|text| need(false, text)),
             None => need(crate::host::forwarding(), "IPv4 forwarding is disabled"),
         }
+        crate::signatures::warning(&self.settings.reach).iter().for_each(|text| need(false, text));
+        self.engine.warnings().iter().for_each(|text| need(false, text));
         collection::warning(self).iter().for_each(|text| need(false, text));
         self.settings.warnings.iter().for_each(|text| need(false, text));
         warnings

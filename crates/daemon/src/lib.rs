@@ -46,6 +46,7 @@ pub mod rootless;
 pub mod routes;
 pub mod server;
 pub mod settings;
+mod signatures;
 pub mod start;
 pub mod systemd;
 pub mod telemetry;
@@ -73,7 +74,7 @@ pub fn router(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 
 /// `gantry daemon ARGS…`: runs until it is told to end. Exit code 2 for wrong flags, 1 for anything else.
 pub fn main(args: &[String]) -> ExitCode {
-    let settings = match settings::read(args) {
+    let settings = match settings::of_command_line(args) {
         Ok(Invocation::Help) => {
             print!("{}", settings::USAGE);
             return ExitCode::SUCCESS;

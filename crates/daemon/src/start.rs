@@ -269,13 +269,14 @@ async fn open(
     let name = settings.node_name.clone().unwrap_or_else(|| host.hostname.clone());
     let engine_config = parts::engine_config(&settings, &name)?;
     let network_config = parts::network_config(&settings)?;
-    let registries = settings.reach.registries()?;
+    let mut registries = settings.reach.registries()?;
     if let Err(error) =
         gantry_migration::link_socket(&settings.data_root, engine_config.api_socket.as_deref())
     {
         tracing::warn!(error = crate::http::error::chain(&error), "answer at Docker's socket");
     }
     let (images, networks, engine) = open_engine(&settings, engine_config, network_config).await?;
+    registries.refusals = Some(crate::signatures::tell_refusals(engine.clone()));
     let puller = Arc::new(Puller::new(Arc::clone(&images), registries));
     let id = identity(&settings.data_root)?;
     let front = front::open(&settings)

@@ -16,14 +16,19 @@ use edits::Edits;
 use gantry_model::container::DeviceRequest;
 use gantry_runtime::oci;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// One file.
+/// One file. A key that is unknown spoils it, as for the specification's own library: a device would lack something.
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct File {
+    #[serde(default, rename = "cdiVersion")]
+    _version: IgnoredAny,
+    #[serde(default, rename = "annotations")]
+    _annotations: IgnoredAny,
     /// `vendor.com/class`.
     kind: String,
     #[serde(default)]
@@ -34,8 +39,10 @@ struct File {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Device {
+    #[serde(default, rename = "annotations")]
+    _annotations: IgnoredAny,
     name: String,
     #[serde(default)]
     container_edits: Edits,
@@ -108,6 +115,15 @@ impl Devices {
         self.present().map(|device| device.name).collect()
     }
 
+    /// The files that can't be used, and the devices that can't because two files describe them.
+    pub fn faults(&self) -> impl Iterator<Item = String> {
+        let double = self.places.iter().filter(|(_, place)| place.is_double);
+        self.faults
+            .iter()
+            .cloned()
+            .chain(double.map(|(name, _)| format!("{name} is described twice in one folder")))
+    }
+
     /// Each device once, with all its names.
     pub fn views(&self, claims: &[Claim]) -> Vec<DeviceView> {
         let mut all: Vec<(claims::Device, DeviceView)> = Vec::new();
@@ -156,7 +172,9 @@ impl Devices {
             let found = request.choose(&names).map_err(|why| {
                 // If it would be met without the others, they are the reason.
                 if request.choose(&self.names()).is_err() {
-                    return self.refusal(&why);
+                    let described: Vec<String> = self.described().map(|(device, _)| device.name).collect();
+                    let is_gone = request.choose(&described).is_ok();
+                    return self.refusal(if is_gone { "a requested device is missing" } else { &why });
                 }
                 let held = reserved().map(|(claim, held)| format!("{} has {}", claim.holder, held.name));
                 let held = held.collect::<Vec<_>>().join(", ");
@@ -187,8 +205,7 @@ impl Devices {
         let gone = self.described().filter_map(|(device, place)| {
             Some(format!("{} is described, but {} is gone", device.name, place.edits().missing()?))
         });
-        let causes: String =
-            gone.chain(self.faults.iter().cloned()).map(|cause| format!("; {cause}")).collect();
+        let causes: String = gone.chain(self.faults()).map(|cause| format!("; {cause}")).collect();
         parameter(format!("{why}{causes}"))
     }
 }
@@ -205,7 +222,10 @@ fn files_in(folder: &Path) -> Vec<PathBuf> {
 /// JSON is YAML, too.
 fn read(path: &Path) -> std::result::Result<File, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-    let file: File = serde_saphyr::from_str(&text).map_err(|error| error.to_string())?;
+    // The lines after the first show the place in the file.
+    let first_line =
+        |error: serde_saphyr::Error| error.to_string().lines().next().unwrap_or_default().to_owned();
+    let file: File = serde_saphyr::from_str(&text).map_err(first_line)?;
     match file.kind.split_once('/') {
         Some((vendor, class)) if !vendor.is_empty() && !class.is_empty() => Ok(file),
         _ => Err(format!("the kind {:?} is not of the form vendor.com/class", file.kind)),

@@ -97,7 +97,15 @@ impl Engine {
         Devices::read(&self.config().device_folders).names()
     }
 
-    /// The same devices, each once, also those that have vanished.
+    /// What does not work now, although nobody gets an error: descriptions of devices, and logs that wait for their receivers.
+    pub fn warnings(&self) -> Vec<String> {
+        let devices = Devices::read(&self.config().device_folders);
+        let faults =
+            devices.faults().map(|fault| format!("A description of devices is passed over: {fault}"));
+        faults.chain(self.processes.forwarders.warnings()).collect()
+    }
+
+    /// The devices that vendors' files describe, each once, also those that have vanished.
     pub fn devices(&self) -> Vec<DeviceView> {
         Devices::read(&self.config().device_folders).views(&self.context.claims.all())
     }

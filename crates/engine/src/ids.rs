@@ -48,7 +48,7 @@ pub const GROUPS: (&str, &str) = ("/etc/group", "/etc/subgid");
 /// The ids for `userns-remap`: `default`, `user` or `user:group`.
 pub fn remap(setting: &str) -> Result<Shift> {
     if setting == "default" {
-        return remap(DOCKERS).or_else(|_| unused(&[]));
+        return remap(DOCKERS).or_else(|_| block(first_free(&given()?, &[])));
     }
     let (user, group) = setting.split_once(':').unzip();
     let groups = group.map_or((USERS.0, GROUPS.1), |_| GROUPS);
@@ -56,10 +56,20 @@ pub fn remap(setting: &str) -> Result<Shift> {
     Ok(Shift { uids, gids: stacked(ranges_of(group.unwrap_or(setting), groups)?) })
 }
 
-/// A block that no account has, and that begins with none of these ids.
+/// A block that no account has, and that begins with none of these ids. It is never that of `default`, because that setting
+/// may come while the container runs.
 pub(crate) fn unused(taken: &[u32]) -> Result<Shift> {
-    let given = subordinate(&[read(USERS.1)?, read(GROUPS.1)?].join("\n"), |_| true);
-    let first = first_free(&given, taken);
+    let given = given()?;
+    let taken: Vec<u32> = taken.iter().copied().chain(first_free(&given, &[])).collect();
+    block(first_free(&given, &taken))
+}
+
+/// The ranges of all accounts.
+fn given() -> Result<Vec<(u32, u32)>> {
+    Ok(subordinate(&[read(USERS.1)?, read(GROUPS.1)?].join("\n"), |_| true))
+}
+
+fn block(first: Option<u32>) -> Result<Shift> {
     let first = first.ok_or_else(|| parameter("find ids for a user namespace: all spare ones are in use"))?;
     Ok(Shift { uids: vec![(0, first, BLOCK)], gids: vec![(0, first, BLOCK)] })
 }

@@ -63,7 +63,7 @@ pub use engine::Engine;
 pub use error::{Error, ErrorKind, Result};
 pub use events::Event;
 pub use futures_util::future::BoxFuture;
-pub use log_driver::{check_log_defaults, log_drivers};
+pub use log_driver::{check_log_defaults, check_log_options, log_drivers};
 pub use plugins::{ManagedPlugins, PluginSource};
 pub use processes::Processes;
 pub use record::Rootfs;

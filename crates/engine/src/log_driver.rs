@@ -50,6 +50,13 @@ pub fn check_log_defaults(defaults: &EngineConfig) -> Result<()> {
     file(&defaults.default_log_options, CACHE, defaults).map(drop)
 }
 
+/// Refuses options with which no node could create a container. The node's defaults may still add one that is required.
+pub fn check_log_options(log: &Log, defaults: &EngineConfig) -> Result<()> {
+    let is_incomplete =
+        || matches!(gantry_logging::check(&log.driver, &log.options), Err(gantry_logging::Error::Missing(_)));
+    if log.driver.is_empty() || is_incomplete() { Ok(()) } else { read(log, defaults).map(drop) }
+}
+
 /// Chooses the file of a container's log. Unknown options are refused. Also returns warnings for the user.
 pub(crate) fn choose(log: &Log, defaults: &EngineConfig) -> Result<(LogChoice, Vec<String>)> {
     if !log_drivers().contains(&log.driver.as_str()) && defaults.plugins.known_as(&log.driver).is_none() {

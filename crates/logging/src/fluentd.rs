@@ -32,6 +32,7 @@ pub(crate) fn driver(options: &mut Options<'_>, about: &About<'_>) -> Result<Dri
     options.count("fluentd-max-retries")?;
     options.duration("fluentd-retry-wait")?;
     options.duration("fluentd-write-timeout")?;
+    options.duration("fluentd-read-timeout")?;
     options.read("fluentd-async-reconnect-interval", "a duration from 100ms to 10s", |text| {
         let allowed = Duration::from_millis(100)..=Duration::from_secs(10);
         gantry_model::duration::parse(text).ok().filter(|time| time.is_zero() || allowed.contains(time))

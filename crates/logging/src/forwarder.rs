@@ -12,6 +12,7 @@ use crate::line::{Batch, Format, Line, Piece, Stream, unique_id};
 use crate::origin::Origin;
 use crate::queue::{self, Reader};
 use crate::route::Connection;
+use crate::stalls::Stalls;
 use gantry_model::error::chain;
 use gantry_plugin::Plugins;
 use gantry_runtime::monitor::queue::{Header, Kind};
@@ -47,6 +48,7 @@ pub(crate) struct Node {
     pub plugins: Plugins,
     pub listener: Listener,
     pub closing: CancellationToken,
+    pub stalls: Stalls,
 }
 
 /// What the engine has last said about a container.
@@ -136,6 +138,7 @@ impl Forwarder {
         // On a full disk the lines must go on, because that makes room. The next daemon would send some of them again.
         let _ = self.reader.commit();
         if self.failing_since.take().is_some() {
+            self.node.stalls.end(&self.origin);
             self.report(Report::Resumed);
         }
         if runs && batch.bytes.len() < BATCH {
@@ -205,6 +208,7 @@ impl Forwarder {
 
     /// Reports the first of a row of failures, and waits. Returns false if the daemon ends.
     async fn pause_after(&mut self, error: &Error) -> bool {
+        self.node.stalls.note(&self.origin, chain(error));
         if self.failing_since.is_none() {
             self.report(Report::Failed(chain(error)));
         }
@@ -231,6 +235,12 @@ impl Forwarder {
 
     fn report(&self, report: Report) {
         (self.node.listener)(&self.origin, report);
+    }
+}
+
+impl Drop for Forwarder {
+    fn drop(&mut self) {
+        self.node.stalls.end(&self.origin);
     }
 }
 

@@ -8,6 +8,7 @@ use crate::error::{Result, in_queue};
 use crate::forwarder::{End, Forwarder, Listener, Node, Subject};
 use crate::origin::Origin;
 use crate::route::Connection;
+use crate::stalls::Stalls;
 use gantry_model::error::chain;
 use gantry_plugin::Plugins;
 use gantry_runtime::monitor::QueueConfig;
@@ -45,7 +46,7 @@ pub struct Forwarders {
 impl Forwarders {
     /// The queues in a folder. Those that exist wait for [`Forwarders::resume`].
     pub fn new(folder: PathBuf, plugins: Plugins, listener: Listener) -> Forwarders {
-        let node = Node { plugins, listener, closing: CancellationToken::new() };
+        let node = Node { plugins, listener, closing: CancellationToken::new(), stalls: Stalls::default() };
         Forwarders { folder, node, patience: PATIENCE, subjects: Arc::default(), tasks: TaskTracker::new() }
     }
 
@@ -103,6 +104,11 @@ impl Forwarders {
         if let Some(subject) = self.subjects().get(id) {
             subject.send_if_modified(|subject| std::mem::take(&mut subject.runs));
         }
+    }
+
+    /// Whose lines can't be delivered now, since when, and why.
+    pub fn warnings(&self) -> Vec<String> {
+        self.node.stalls.sentences()
     }
 
     /// Sends what can be sent in a moment. The rest is left to the next daemon.

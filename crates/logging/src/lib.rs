@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `forwarders` | all queues of a node, each with one task |
 //! | `forwarder` | that task: woken by the queue's bell or by the end of a run; reads, sends, moves the cursor |
+//! | `stalls` | the containers whose lines wait, and why |
 //! | `queue` | the reading end of a queue, and its cursor |
 //! | `driver` | the drivers by name, and the options that all of them have |
 //! | `syslog`, `journald`, `fluentd`, `gelf`, `splunk`, `plugin` | the options and the format of each |
@@ -34,6 +35,7 @@ mod plugin;
 mod queue;
 mod route;
 mod splunk;
+mod stalls;
 mod syslog;
 
 pub use driver::{NAMES, check};

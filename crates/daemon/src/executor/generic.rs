@@ -48,11 +48,15 @@ pub fn devices(share: &[GenericResource], devices: &[DeviceView]) -> Vec<String>
     share.iter().filter_map(name).collect()
 }
 
-/// The variables that tell a task of its share, as Docker's do.
+/// The variables that tell a task of its share, as Docker's do. A device has its vendor's own name there, which scripts hand on
+/// to `CUDA_VISIBLE_DEVICES`.
 pub fn environment(share: &[GenericResource]) -> Vec<String> {
     let mut kinds: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for one in share {
-        kinds.entry(one.kind().to_uppercase()).or_default().push(one.value());
+        let value = one.value();
+        let own =
+            value.split_once('=').filter(|_| DeviceRequest::is_name(&value)).map_or(&*value, |(_, own)| own);
+        kinds.entry(one.kind().to_uppercase()).or_default().push(own.to_owned());
     }
     kinds.iter().map(|(kind, values)| format!("DOCKER_RESOURCE_{kind}={}", values.join(","))).collect()
 }

@@ -14,7 +14,9 @@ use axum::routing::{get, post};
 use gantry_api::config::host_options;
 use gantry_api::filters::Filters;
 use gantry_cluster::{ErrorKind, RegistryAuthFrom, Rollback};
+use gantry_model::container::Log;
 use gantry_model::front::{self, FrontService};
+use gantry_model::service::LogDriver;
 use gantry_model::service::{Service, ServiceSpec, TaskRestartPolicy, UpdateConfig};
 use gantry_model::{function, job};
 use gantry_planner::status::service_status;
@@ -90,7 +92,7 @@ fn take_auth(spec: &mut ServiceSpec, call: &Call) {
 
 async fn create(daemon: Shared, call: Call, Heard(mut spec, mut ignored): Heard<ServiceSpec>) -> Reply {
     clean(&mut spec);
-    check_host(&spec)?;
+    check_host(&daemon, &spec)?;
     ports::settle(&daemon, &mut spec, None).await?;
     take_auth(&mut spec, &call);
     ignored.extend(without_effect(&spec));
@@ -164,9 +166,12 @@ fn made_up_name(attempt: u32) -> Result<String, ApiError> {
 }
 
 /// Reports mistakes in the general options now. Otherwise the user would only see a task that can never start.
-fn check_host(spec: &ServiceSpec) -> Result<(), ApiError> {
+fn check_host(daemon: &Daemon, spec: &ServiceSpec) -> Result<(), ApiError> {
     let container = spec.task_template.container_spec.as_ref();
     container.and_then(|container| container.host.as_ref()).map(host_options).transpose()?;
+    if let Some(LogDriver { name, options }) = spec.task_template.log_driver.clone() {
+        gantry_engine::check_log_options(&Log { driver: name, options }, daemon.engine.config())?;
+    }
     Ok(())
 }
 
@@ -184,7 +189,7 @@ async fn update(
     Heard(mut spec, mut ignored): Heard<ServiceSpec>,
 ) -> Reply {
     clean(&mut spec);
-    check_host(&spec)?;
+    check_host(&daemon, &spec)?;
     ports::settle(&daemon, &mut spec, Some(&id)).await?;
     if !call.is_own_client {
         foreign::complete(&mut spec, &daemon.cluster.service(&id).await?);

@@ -8,7 +8,7 @@ use std::path::Path;
 
 /// The changes to a container's configuration.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Edits {
     env: Vec<String>,
     device_nodes: Vec<Node>,
@@ -21,7 +21,7 @@ pub(super) struct Edits {
 
 /// A device node. What is not given is that of the node on the host.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct Node {
     path: String,
     host_path: String,
@@ -42,7 +42,7 @@ struct Interface {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Mount {
     host_path: String,
     container_path: String,

@@ -56,6 +56,10 @@ impl Containers {
 
     /// Refuses what a user namespace can't have.
     pub(super) fn check_users(&self, spec: &Spec) -> Result<()> {
+        self.check_users_or(spec, "use --userns=host")
+    }
+
+    fn check_users_or(&self, spec: &Spec, remedy: &str) -> Result<()> {
         let runtime = self.context.config.runtimes.get(&spec.runtime);
         let wish = match () {
             () if !self.is_shifted(spec) => return Ok(()),
@@ -68,12 +72,18 @@ impl Containers {
             }
             () => return Ok(()),
         };
-        Err(parameter(format!("{wish} is incompatible with user namespaces: use --userns=host")))
+        Err(parameter(format!("{wish} is incompatible with user namespaces: {remedy}")))
     }
 
     /// Makes the user namespace of a run, or opens that of its companion. Blocks.
     pub(super) fn begin_users(&self, record: &Record) -> Result<Users> {
-        self.check_users(&record.spec)?;
+        // A process without a name is a builder's step, which has no such flag.
+        match record.name.is_empty() {
+            true => {
+                self.check_users_or(&record.spec, "build without it, or on a daemon without userns-remap")?
+            }
+            false => self.check_users(&record.spec)?,
+        }
         let joined = companion(&record.spec).map(|other| self.users_of(other)).transpose()?;
         let (id, remap) = (record.id.as_str(), self.context.config.remap.as_ref());
         let root = |shift: &Shift| shift.outside((0, 0)).map(|(uid, _)| uid);
@@ -123,6 +133,7 @@ impl Containers {
         users: &Users,
         config: &mut oci::Spec,
     ) -> Result<()> {
+        config.process.iter().try_for_each(|process| check_ids(&process.user, &users.shift))?;
         spec::users::enter(config, &users.shift, users.path());
         let label = config.linux.as_ref().and_then(|linux| linux.mount_label.as_ref());
         for mount in &mut config.mounts {
@@ -153,6 +164,21 @@ impl Containers {
             MountSource::Image { .. } | MountSource::Tmpfs { .. } => false,
         }
     }
+}
+
+/// Refuses ids that the user namespace lacks. The kernel would only call them invalid.
+fn check_ids(user: &oci::User, shift: &Shift) -> Result<()> {
+    let groups = user.additional_gids.iter().chain([&user.gid]).map(|gid| ("group", *gid, &shift.gids));
+    for (kind, id, ranges) in std::iter::once(("user", user.uid, &shift.uids)).chain(groups) {
+        // The ranges follow each other from 0 on.
+        let last = ranges.iter().map(|(first, _, count)| first + (count - 1)).max().unwrap_or(0);
+        if id > last {
+            return Err(parameter(format!(
+                "become {kind} {id}: the user namespace has only the ids 0 to {last}"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// A folder of the host that is made for the container belongs to its root, who could not write there otherwise.

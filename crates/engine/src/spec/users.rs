@@ -4,8 +4,9 @@ use crate::devices;
 use gantry_linux::namespace::IdRange;
 use gantry_linux::userns::{self, Shift};
 use gantry_runtime::oci;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+const QUEUES: &str = "/dev/mqueue";
 pub(super) const PING: &str = "net.ipv4.ping_group_range";
 /// The groups that may ping, if the container has all.
 pub(super) const ALL_GROUPS: &str = "0 2147483647";
@@ -29,6 +30,14 @@ fn fit(config: &mut oci::Spec, gids: &[IdRange]) {
         let highest = gids.iter().max_by_key(|(_, outside, _)| outside);
         let highest = highest.map_or(0, |(first, _, count)| first + (count - 1));
         *range = format!("{lowest} {}", highest.min(i32::MAX.unsigned_abs()));
+    }
+    // Only the owner of an IPC namespace may mount its queues. Those of the host are bound, if it has mounted them.
+    if !linux.namespaces.iter().any(|namespace| namespace.kind == oci::NamespaceKind::Ipc)
+        && let Some(place) = config.mounts.iter().position(|mount| mount.kind.as_deref() == Some("mqueue"))
+    {
+        let queues = Path::new(QUEUES);
+        let bound = super::mounts::bind(QUEUES, queues, &["rbind", "nosuid", "noexec", "nodev"]);
+        config.mounts.splice(place..=place, queues.is_dir().then_some(bound));
     }
     // Nobody can make nodes there. The runtime binds those that have the same path on the host.
     for device in &linux.devices {

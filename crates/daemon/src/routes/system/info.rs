@@ -111,7 +111,8 @@ fn security_options(daemon: &Daemon) -> Vec<String> {
         ("rootless", daemon.settings.isolation.is_rootless),
         ("cgroupns", true),
     ];
-    all.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| format!("name={name}")).collect()
+    let named = all.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| format!("name={name}"));
+    named.chain(crate::signatures::option(&daemon.settings.reach)).collect()
 }
 
 fn generic_resources(daemon: &Daemon) -> Option<Vec<serde_json::Value>> {
