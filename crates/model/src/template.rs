@@ -85,6 +85,21 @@ mod tests {
     }
 
     #[test]
+    fn a_template_that_grows_without_an_end_is_stopped() {
+        let begin = r#"{{$a := printf "%1000s" ""}}{{$l := split $a " "}}"#;
+        for growth in [
+            r#"{{$a := print $a $a}}"#.repeat(40),
+            r#"{{$a := join $l $a}}"#.repeat(4),
+            "{{range $l}}".repeat(4) + &"{{end}}".repeat(4),
+        ] {
+            assert_eq!(
+                fill(&format!("{begin}{growth}"), &json!({})),
+                "! template: it handles more than 32 MiB"
+            );
+        }
+    }
+
+    #[test]
     fn what_people_write_for_docker_works() {
         let data = json!({
             "Id": "abc", "State": {"Status": "running", "ExitCode": 0, "Paused": false},

@@ -49,7 +49,9 @@ impl DeviceRequest {
                 false => Err(format!("no file describes the device {}", missing.join(", "))),
             };
         }
-        let kind = there.iter().filter_map(|name| name.split_once('=')).find(|(kind, _)| self.wants(kind));
+        let kinds = there.iter().filter_map(|name| name.split_once('=')).filter(|(kind, _)| self.wants(kind));
+        // As with Docker, NVIDIA's go first. The other GPU of such a host is mostly the one in its processor.
+        let kind = kinds.min_by_key(|(kind, _)| !kind.starts_with("nvidia.com/"));
         let Some((kind, _)) = kind else {
             return Err(format!(
                 "could not select device driver {:?} with capabilities: {:?}: no file describes such a device",
@@ -106,6 +108,12 @@ mod tests {
     fn gpus(count: i64, ids: &[&str]) -> DeviceRequest {
         let capabilities = vec![vec!["gpu".to_owned(), "utility".to_owned()]];
         DeviceRequest { count, device_ids: there(ids), capabilities, ..DeviceRequest::default() }
+    }
+
+    #[test]
+    fn among_two_vendors_gpus_are_those_of_nvidia() {
+        let host = there(&["amd.com/gpu=0", "nvidia.com/gpu=0"]);
+        assert_eq!(gpus(-1, &[]).choose(&host).unwrap(), ["nvidia.com/gpu=0"]);
     }
 
     #[test]

@@ -2,6 +2,13 @@
 
 use super::{Error, Functions, HEADS, Node, Operand, Pipeline};
 use serde_json::{Value, json};
+use std::cell::Cell;
+
+/// Bytes of all values that one run makes, together. A daemon runs templates of clients, and a short one can double a text
+/// or nest loops without an end.
+const BUDGET: usize = 32 << 20;
+/// What a value or a step costs beside its text.
+const LEAST: usize = 32;
 
 fn fail(text: impl Into<String>) -> Error {
     Error::Run(text.into())
@@ -12,20 +19,47 @@ struct Run<'a> {
     functions: Functions<'a>,
     variables: Vec<(String, Value)>,
     out: String,
+    /// The rest of [`BUDGET`].
+    left: Cell<usize>,
 }
 
 pub(super) fn run(nodes: &[Node], data: &Value, functions: Functions<'_>) -> Result<String, Error> {
-    let mut run = Run { root: data, functions, variables: Vec::new(), out: String::new() };
+    let mut run =
+        Run { root: data, functions, variables: Vec::new(), out: String::new(), left: Cell::new(BUDGET) };
     run.nodes(nodes, data)?;
     Ok(run.out)
 }
 
+/// About the bytes that a value takes.
+fn weight(value: &Value) -> usize {
+    LEAST
+        + match value {
+            Value::String(text) => text.len(),
+            Value::Array(items) => items.iter().map(weight).sum(),
+            Value::Object(map) => map.iter().map(|(key, value)| key.len() + weight(value)).sum(),
+            _ => 0,
+        }
+}
+
 impl Run<'_> {
+    fn spend(&self, bytes: usize) -> Result<(), Error> {
+        let left = self.left.get().checked_sub(bytes);
+        self.left.set(left.ok_or_else(|| fail(format!("it handles more than {} MiB", BUDGET >> 20)))?);
+        Ok(())
+    }
+
+    fn paid(&self, value: Value) -> Result<Value, Error> {
+        self.spend(weight(&value)).map(|()| value)
+    }
+
     fn nodes(&mut self, nodes: &[Node], dot: &Value) -> Result<(), Error> {
         let depth = self.variables.len();
         for node in nodes {
             match node {
-                Node::Text(text) => self.out.push_str(text),
+                Node::Text(text) => {
+                    self.spend(LEAST + text.len())?;
+                    self.out.push_str(text);
+                }
                 Node::Emit(pipeline) => {
                     let value = self.pipeline(pipeline, dot)?;
                     self.out.push_str(&print(&value));
@@ -97,7 +131,7 @@ impl Run<'_> {
     fn pipeline(&self, pipeline: &Pipeline, dot: &Value) -> Result<Value, Error> {
         let mut last = None;
         for command in pipeline {
-            last = Some(self.command(command, last, dot)?);
+            last = Some(self.paid(self.command(command, last, dot)?)?);
         }
         Ok(last.unwrap_or(Value::Null))
     }
@@ -106,7 +140,8 @@ impl Run<'_> {
         let Some((first, rest)) = command.split_first() else {
             return Err(fail("empty command"));
         };
-        let mut operands = rest.iter().map(|o| self.operand(o, dot)).collect::<Result<Vec<_>, _>>()?;
+        let mut operands =
+            rest.iter().map(|o| self.paid(self.operand(o, dot)?)).collect::<Result<Vec<_>, _>>()?;
         operands.extend(piped);
         if let Operand::Function(name) = first {
             return self.call(name, operands);
@@ -132,6 +167,16 @@ impl Run<'_> {
     }
 
     fn call(&self, name: &str, operands: Vec<Value>) -> Result<Value, Error> {
+        // These two can make far more than they get, so they pay before.
+        match (name, operands.as_slice()) {
+            ("join", [Value::Array(items), separator]) => {
+                self.spend(items.len().saturating_mul(print(separator).len()))?
+            }
+            ("split", [text, separator]) => {
+                self.spend(print(text).matches(&print(separator)).count() * LEAST)?
+            }
+            _ => {}
+        }
         match (self.functions)(name, &operands) {
             Some(outcome) => outcome.map_err(|why| fail(format!("error calling {name}: {why}"))),
             None => call(name, operands),
