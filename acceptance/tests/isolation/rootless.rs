@@ -13,6 +13,17 @@ pub const CASES: &[Case<()>] = &[
     ("an ordinary user runs an application, and is told what needs root", limits),
 ];
 
+/// More clients than the forwarder has places. Each takes an answer only from the host's second address, which it has asked.
+const ASKERS: &str = "import socket
+for port in range(20000, 21500):
+    with socket.socket(type=socket.SOCK_DGRAM) as asker:
+        asker.settimeout(10)
+        asker.bind(('127.0.0.1', port))
+        asker.connect(('127.0.0.2', 8082))
+        asker.send(b'hello')
+        assert b'text=hello' in asker.recv(999)
+";
+
 fn get(machine: &Machine, address: &str) -> String {
     machine.try_sh(&format!("bin/sample-server get http://{address}/health")).out
 }
@@ -35,6 +46,8 @@ fn networks((): &()) {
     assert!(from_far(&format!("get http://{HOST}:8080/")).out.contains("host="));
     assert_ne!(from_far(&format!("get http://{HOST}:8081/")).code, 0, "it is published for the host alone");
     assert!(from_far(&format!("udp {HOST}:8082 hello")).out.contains("text=hello"));
+    machine.write("askers.py", ASKERS);
+    machine.sh("python3 askers.py");
     let client = format!("ping -c1 {FAR} > /dev/null; wget -qO- web/health {FAR}/health {HOST}:8080/health");
     assert_eq!(machine.run("--network net", &client), "ok\nok\nok");
     assert_eq!(machine.run("--user 1000", crate::users::PINGERS), "0 65536");

@@ -7,6 +7,7 @@ pub mod capability;
 pub mod cgroup;
 pub mod clock;
 pub mod conntrack;
+pub mod datagram;
 pub mod dbus;
 pub mod entry;
 pub mod executable;

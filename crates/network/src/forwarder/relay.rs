@@ -2,20 +2,22 @@
 
 use super::{Forward, IDENTITY, Reply, Request};
 use gantry_helper::Service;
+use gantry_linux::datagram;
 use gantry_model::overlay::Transport;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::Handle;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
-/// The most senders of datagrams at one port. Others are dropped, as by a full table of connections.
+/// The most senders of datagrams at one port. A new one takes the place of the one that has been silent longest.
 const SENDERS: usize = 1024;
 /// A sender is forgotten when the container has not answered for so long.
 const SILENCE: Duration = Duration::from_secs(90);
@@ -84,6 +86,7 @@ impl Relay {
         let _inside = self.runtime.enter();
         rustix::io::ioctl_fionbio(&socket, true)?;
         if forward.protocol == Transport::Udp {
+            datagram::note_destinations(socket.as_fd())?;
             return Ok(tokio::spawn(datagrams(UdpSocket::from_std(socket.into())?, forward.to)));
         }
         // The kernel shortens this to its limit.
@@ -114,25 +117,54 @@ async fn copy(mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
     tokio::io::copy_bidirectional_with_sizes(&mut client, &mut server, 32 << 10, 32 << 10).await.map(drop)
 }
 
-/// Each sender gets a socket of its own inside, by which the answers find their way back.
+/// Who has sent a datagram, and to which address of the host. It takes answers only from there.
+type Way = (SocketAddr, Option<IpAddr>);
+
+/// A sender's socket inside, by which the answers find their way back.
+struct Sender {
+    inside: Arc<UdpSocket>,
+    answering: AbortHandle,
+    heard: Instant,
+}
+
+impl Drop for Sender {
+    fn drop(&mut self) {
+        self.answering.abort();
+    }
+}
+
 async fn datagrams(port: UdpSocket, to: SocketAddr) {
     let (port, mut buffer) = (Arc::new(port), vec![0; LONGEST]);
-    let mut senders: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
-    let mut answering = JoinSet::new();
+    let mut senders: HashMap<Way, Sender> = HashMap::new();
     loop {
-        let Ok((length, sender)) = port.recv_from(&mut buffer).await else { continue };
-        while let Some(Ok(silent)) = answering.try_join_next() {
-            senders.remove(&silent);
-        }
-        if !senders.contains_key(&sender) && senders.len() < SENDERS {
+        let Ok(asked) = port.async_io(Interest::READABLE, || datagram::destination(port.as_fd())).await
+        else {
+            continue;
+        };
+        let Ok((length, from)) = port.try_recv_from(&mut buffer) else { continue };
+        let way = (from, asked);
+        if senders.get(&way).is_none_or(|sender| sender.answering.is_finished()) {
+            make_room(&mut senders);
             let Ok(inside) = connected(to).await.map(Arc::new) else { continue };
-            answering.spawn(answers(Arc::clone(&inside), Arc::downgrade(&port), sender));
-            senders.insert(sender, inside);
+            let answering =
+                tokio::spawn(answers(Arc::clone(&inside), Arc::downgrade(&port), way)).abort_handle();
+            senders.insert(way, Sender { inside, answering, heard: Instant::now() });
         }
-        if let Some(inside) = senders.get(&sender) {
+        if let Some(sender) = senders.get_mut(&way) {
+            sender.heard = Instant::now();
             // Datagrams may be lost.
-            let _ = inside.send(&buffer[..length]).await;
+            let _ = sender.inside.send(&buffer[..length]).await;
         }
+    }
+}
+
+/// Clients of DNS take a new port for each question, so old senders must not keep new ones out.
+fn make_room(senders: &mut HashMap<Way, Sender>) {
+    senders.retain(|_, sender| !sender.answering.is_finished());
+    if senders.len() >= SENDERS
+        && let Some(way) = senders.iter().min_by_key(|(_, sender)| sender.heard).map(|(way, _)| *way)
+    {
+        senders.remove(&way);
     }
 }
 
@@ -142,13 +174,17 @@ async fn connected(to: SocketAddr) -> io::Result<UdpSocket> {
     socket.connect(to).await.map(|()| socket)
 }
 
-/// It does not keep the port open. Returns the sender.
-async fn answers(inside: Arc<UdpSocket>, port: Weak<UdpSocket>, sender: SocketAddr) -> SocketAddr {
-    let mut buffer = vec![0; LONGEST];
-    while let Ok(Ok(length)) = tokio::time::timeout(SILENCE, inside.recv(&mut buffer)).await {
-        let Some(port) = port.upgrade() else { break };
-        // Datagrams may be lost.
-        let _ = rustix::net::sendto(&*port, &buffer[..length], rustix::net::SendFlags::DONTWAIT, &sender);
-    }
-    sender
+/// It does not keep the port open.
+async fn answers(inside: Arc<UdpSocket>, port: Weak<UdpSocket>, (sender, asked): Way) {
+    // The buffer is on the stack, and only while there is an answer.
+    let pass = || {
+        let mut buffer = [0; LONGEST];
+        let (length, _) = rustix::net::recv(&*inside, &mut buffer, rustix::net::RecvFlags::DONTWAIT)?;
+        let port = port.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+        // Datagrams may be lost. No answer can come from an address for broadcasts, so then the kernel chooses one.
+        let send = |from| datagram::send_from(port.as_fd(), &buffer[..length], from, sender);
+        let _ = send(asked).or_else(|_| send(None));
+        Ok(())
+    };
+    while let Ok(Ok(())) = tokio::time::timeout(SILENCE, inside.async_io(Interest::READABLE, pass)).await {}
 }

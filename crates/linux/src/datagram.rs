@@ -1,0 +1,128 @@
+//! UDP with control messages that no library of ours writes: many datagrams as one packet, and the local address of a socket
+//! that listens on all (udp(7), ip(7), ipv6(7), cmsg(3)).
+
+use rustix::net::{AddressFamily, SocketAddrAny};
+use std::ffi::c_int;
+use std::io::{self, IoSlice};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::{AsRawFd, BorrowedFd};
+
+/// A control message with its data. Its size is `CMSG_SPACE`, because no data here is aligned more strictly than the head.
+#[repr(C)]
+struct Control<T> {
+    head: libc::cmsghdr,
+    data: T,
+}
+
+impl<T> Control<T> {
+    fn new(level: c_int, kind: c_int, data: T) -> Self {
+        let cmsg_len = size_of::<libc::cmsghdr>() + size_of::<T>();
+        Self { head: libc::cmsghdr { cmsg_len, cmsg_level: level, cmsg_type: kind }, data }
+    }
+
+    /// The head of a message with these bytes and this control message. It points to both.
+    fn message(&mut self, bytes: &mut IoSlice<'_>) -> libc::msghdr {
+        libc::msghdr {
+            msg_name: std::ptr::null_mut(),
+            msg_namelen: 0,
+            // `IoSlice` has the layout of `iovec`.
+            msg_iov: std::ptr::from_mut(bytes).cast(),
+            msg_iovlen: 1,
+            msg_control: std::ptr::from_mut(self).cast(),
+            msg_controllen: size_of::<Self>(),
+            msg_flags: 0,
+        }
+    }
+}
+
+fn count(result: isize) -> io::Result<usize> {
+    usize::try_from(result).map_err(|_| io::Error::last_os_error())
+}
+
+/// Datagrams that pass the kernel as one packet, which is cut up as late as possible (`UDP_SEGMENT`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Train<'a> {
+    /// All of them, one after the other.
+    pub bytes: &'a [u8],
+    /// The length of each, but the last may be shorter. 0 means that there is only one.
+    pub each: u16,
+}
+
+/// Sends trains on a connected socket with one call, and returns how many. An error after the first train is not told.
+pub fn send_trains(socket: BorrowedFd<'_>, trains: &[Train<'_>]) -> io::Result<usize> {
+    let part = |train: &Train<'_>| Control::new(libc::SOL_UDP, libc::UDP_SEGMENT, train.each);
+    let mut parts: Vec<_> = trains.iter().map(|train| (part(train), IoSlice::new(train.bytes))).collect();
+    let heads = parts
+        .iter_mut()
+        .map(|(control, bytes)| libc::mmsghdr { msg_hdr: control.message(bytes), msg_len: 0 });
+    let mut heads: Vec<_> = heads.collect();
+    let length = u32::try_from(heads.len()).unwrap_or(u32::MAX);
+    // SAFETY: there are so many heads, and they point into `parts` and `trains`, which outlive the call and do not move.
+    count(unsafe { libc::sendmmsg(socket.as_raw_fd(), heads.as_mut_ptr(), length, libc::MSG_DONTWAIT) }
+        as isize)
+}
+
+/// Makes the kernel note for each datagram where it was sent, for [`destination`].
+pub fn note_destinations(socket: BorrowedFd<'_>) -> io::Result<()> {
+    let (level, name) = match rustix::net::sockopt::socket_domain(socket)? {
+        AddressFamily::INET => (libc::IPPROTO_IP, libc::IP_PKTINFO),
+        _ => (libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO),
+    };
+    let (on, length): (c_int, _) = (1, size_of::<c_int>() as libc::socklen_t);
+    // SAFETY: both options take one int, which is only read.
+    count(
+        unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const on).cast(), length) } as isize
+    )
+    .map(drop)
+}
+
+/// The local address from which the next datagram should be answered; `None` if any will do. The datagram stays in the socket.
+pub fn destination(socket: BorrowedFd<'_>) -> io::Result<Option<IpAddr>> {
+    let (mut control, mut nothing) =
+        (Control::new(0, 0, [0; size_of::<libc::in6_pktinfo>()]), IoSlice::new(&[]));
+    let mut head = control.message(&mut nothing);
+    // SAFETY: the head points to no room for bytes, and to `control` with its size. Any bytes are valid there.
+    count(unsafe { libc::recvmsg(socket.as_raw_fd(), &raw mut head, libc::MSG_PEEK | libc::MSG_DONTWAIT) })?;
+    let address: Option<IpAddr> = match (control.head.cmsg_level, control.head.cmsg_type, control.data) {
+        // `ipi_spec_dst` follows the number of the interface.
+        (libc::IPPROTO_IP, libc::IP_PKTINFO, [_, _, _, _, a, b, c, d, ..]) => {
+            Some(Ipv4Addr::new(a, b, c, d).into())
+        }
+        (libc::IPPROTO_IPV6, libc::IPV6_PKTINFO, [address @ .., _, _, _, _]) => {
+            Some(Ipv6Addr::from(address).into())
+        }
+        _ => None,
+    };
+    Ok(address.filter(|address| !address.to_canonical().is_multicast()))
+}
+
+/// Sends a datagram from one of the addresses of a socket that listens on all. It never waits.
+pub fn send_from(
+    socket: BorrowedFd<'_>,
+    bytes: &[u8],
+    from: Option<IpAddr>,
+    to: SocketAddr,
+) -> io::Result<()> {
+    let (to, mut bytes) = (SocketAddrAny::from(to), IoSlice::new(bytes));
+    let send = |head: libc::msghdr| {
+        let head =
+            libc::msghdr { msg_name: to.as_ptr().cast_mut().cast(), msg_namelen: to.addr_len(), ..head };
+        // SAFETY: the head points to the address, the bytes and a control message. All outlive the call, and are only read.
+        count(unsafe { libc::sendmsg(socket.as_raw_fd(), &raw const head, libc::MSG_DONTWAIT) }).map(drop)
+    };
+    // With the address 0, the kernel chooses.
+    match from.unwrap_or(Ipv4Addr::UNSPECIFIED.into()) {
+        IpAddr::V4(from) => {
+            let [ipi_spec_dst, ipi_addr] = [from.to_bits().to_be(), 0].map(|s_addr| libc::in_addr { s_addr });
+            let info = libc::in_pktinfo { ipi_ifindex: 0, ipi_spec_dst, ipi_addr };
+            let mut control = Control::new(libc::IPPROTO_IP, libc::IP_PKTINFO, info);
+            send(control.message(&mut bytes))
+        }
+        IpAddr::V6(from) => {
+            let info =
+                libc::in6_pktinfo { ipi6_addr: libc::in6_addr { s6_addr: from.octets() }, ipi6_ifindex: 0 };
+            let mut control = Control::new(libc::IPPROTO_IPV6, libc::IPV6_PKTINFO, info);
+            send(control.message(&mut bytes))
+        }
+    }
+}
