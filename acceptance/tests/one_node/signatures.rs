@@ -13,7 +13,7 @@ pub const CASES: &[Case<Nodes>] = &[
     ("signatures_of_cosign_count_for_their_own_image_and_signer", signatures_of_cosign),
     ("signatures_of_notation_count_until_they_expire", signatures_of_notation),
     ("no_way_to_pull_fetches_a_layer_without_signatures", no_way_to_pull_without_signatures),
-    ("signatures_are_needed_of_plugins_caches_and_mirrors_too", plugins_caches_and_mirrors),
+    ("signatures_are_needed_of_plugins_caches_applications_and_mirrors_too", plugins_caches_and_mirrors),
 ];
 
 const OLD: &str = "--new-bundle-format=false";
@@ -183,6 +183,13 @@ fn plugins_caches_and_mirrors(_: &Nodes) {
         made
     };
     let pushed = build("--push --cache-to type=inline");
+    let (stack, text) =
+        (desk.name("stack:1"), format!("{{name: shop, services: {{web: {{image: '{app}'}}}}}}"));
+    desk.write("project/compose.yaml", &text);
+    desk.nodes
+        .cli(1)
+        .ok(&format!("compose -f {} publish -y {stack}", desk.path("project/compose.yaml").display()));
+    let show = format!("compose -f oci://{stack} config");
 
     // The rule for the mirror's own name does not count for what it serves in Docker Hub's name.
     let free = json!({"images": format!("{mirror}/*"), "needs": "nothing"});
@@ -191,14 +198,22 @@ fn plugins_caches_and_mirrors(_: &Nodes) {
     assert!(docker.fails(&install).err.contains("needs a signature by anna.pub"));
     assert_eq!(docker.ok("plugin ls -q"), "");
     assert_ne!(build(&format!("--cache-from {cache}")), pushed);
+    assert!(desk.nodes.cli(1).fails(&show).err.contains("needs a signature by anna.pub"));
+    let disguised = format!(
+        "create {}@{}",
+        desk.name("other"),
+        docker.ok(&format!("image inspect -f {{{{.Id}}}} {IMAGE}"))
+    );
+    docker.fails(&disguised);
     docker.fails("pull app:1");
     let asked: Vec<String> = asked.try_iter().collect();
     assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");
 
-    for image in [&app, &shelf, &cache] {
+    for image in [&app, &shelf, &cache, &stack] {
         desk.notation(&format!("sign --insecure-registry --key anna {image}"));
     }
     docker.ok(&install);
+    assert!(desk.nodes.cli(1).ok(&show).contains(&app));
     assert_eq!(build(&format!("--cache-from {cache}")), pushed);
     docker.ok("pull app:1");
 }

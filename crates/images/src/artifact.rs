@@ -80,6 +80,8 @@ impl Artifact {
             |what: String| Error::Document { document: "manifest", image: reference.to_string(), what };
         let client = Client::open(&reference, Access::Pull, auth, registries).await?;
         let fetched = client.manifest(&reference.selector()).await?;
+        // An application says what runs, and with which rights. So it needs the signatures of an image of this name.
+        crate::pull::admit(&client, &reference, (&fetched, &fetched), registries).await?;
         let manifest: Manifest =
             crate::oci::read(&fetched.content).map_err(|error| wrong(error.to_string()))?;
         let mut left = LARGEST;

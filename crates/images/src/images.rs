@@ -356,12 +356,17 @@ fn size_of(state: &State, record: &ImageRecord) -> u64 {
     record.chain().iter().filter_map(|chain| state.layers.get(chain)).map(|layer| layer.size).sum()
 }
 
-/// An image's names with a tag, and those with a digest, also if they lead to it for its platform only.
+/// All names of an image, also those that lead to it for its platform only.
+fn whole_names<'a>(state: &'a State, id: &'a ImageId) -> impl Iterator<Item = &'a Reference> {
+    let tags = state.tags.iter().filter(move |(_, image)| *image == id).map(|(name, _)| name);
+    let pins = state.pins.iter().filter(move |(_, pin)| pin.image == *id).map(|(name, _)| name);
+    tags.chain(pins).chain(state.names_beside(id))
+}
+
+/// An image's names with a tag, and those with a digest.
 fn names_of(state: &State, id: &ImageId) -> (Vec<String>, Vec<String>) {
-    let tags = state.tags.iter().filter(|(_, image)| *image == id).map(|(name, _)| name);
-    let pins = state.pins.iter().filter(|(_, pin)| pin.image == *id).map(|(name, _)| name);
     let (mut tagged, mut pinned) = (Vec::new(), Vec::new());
-    for name in tags.chain(pins).chain(state.names_beside(id)) {
+    for name in whole_names(state, id) {
         if name.digest().is_some() { &mut pinned } else { &mut tagged }.push(name.familiar());
     }
     (tagged, pinned)
@@ -377,8 +382,10 @@ fn resolve_in(state: &State, name: &str) -> Result<ImageId> {
         let found = match reference.digest() {
             Some(digest) => {
                 let pin = state.pins.get(&reference.with_digest(digest)).map(|pin| pin.image);
-                // A digest may also be that of the image itself.
-                pin.or_else(|| state.images.contains_key(&digest).then(|| ImageId::new(digest)))
+                // A digest may also be the id of an image, but only of one of this repository. Another would pass for it.
+                let is_of_repository =
+                    |id: &ImageId| whole_names(state, id).any(|name| name.name() == reference.name());
+                pin.or_else(|| Some(ImageId::new(digest)).filter(is_of_repository))
             }
             None => state.tags.get(&reference.with_default_tag()).copied(),
         };

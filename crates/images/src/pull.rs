@@ -33,6 +33,7 @@ pub use cache::ForeignCache;
 use download::LayerTask;
 pub use plugin::{PluginOffer, PluginPackage};
 pub use verify::Verified;
+pub(crate) use verify::admit;
 
 /// Layers in flight. The second one keeps the other core busy; a third one only slows both down.
 const IN_FLIGHT: usize = 2;

@@ -24,7 +24,7 @@ pub struct Verified {
 
 /// Stops a pull of an image that lacks the signatures that its name needs. `top` is what the name leads to, and `chosen` is the
 /// manifest in it for one platform.
-pub(super) async fn admit(
+pub(crate) async fn admit(
     client: &Client,
     reference: &Reference,
     (top, chosen): (&Fetched, &Fetched),
