@@ -3,6 +3,7 @@
 use super::memory::processes_with;
 use super::switching::Pair;
 use crate::docker::Docker;
+use crate::random::Random;
 use std::io::Read;
 use std::net::{TcpListener, UdpSocket};
 use std::sync::Arc;
@@ -28,14 +29,21 @@ pub fn run() -> Result<(), String> {
         "{LINES} lines of {} bytes at 100 000 a second; daemon, and monitor or containerd with its shim",
         LINE.len()
     );
-    for scheme in ["tcp", "udp"] {
+    // Datagrams of one length pass the kernel together. Real lines seldom have one, so the last run has many.
+    let even = format!("{LINE}\n").repeat(BURST);
+    let mut random = Random::new(1);
+    let uneven: String =
+        (0..BURST).map(|_| format!("{:.1$}\n", LINE.repeat(2), 57 + random.below(81) as usize)).collect();
+    for (title, scheme, burst) in
+        [("tcp", "tcp", &even), ("udp", "udp", &even), ("udp, 57 to 137 bytes", "udp", &uneven)]
+    {
         let mut figures = [[0.0; 2]; 3];
         for (index, (side, mark)) in pair.sides.iter().zip(pair.marks()).enumerate() {
-            let measured = measure(side, &mark, scheme, &count)?;
+            let measured = measure(side, &mark, scheme, burst, &count)?;
             figures.iter_mut().zip(measured).for_each(|(row, figure)| row[index] = figure);
         }
         let names = ["ms of processor time", "lines that arrived", "lines in a second"]
-            .map(|name| format!("{scheme}: {name}"));
+            .map(|name| format!("{title}: {name}"));
         let rows: Vec<_> = names.iter().map(String::as_str).zip(figures).collect();
         pair.print(&rows, "0.5 of the time at most");
     }
@@ -65,7 +73,13 @@ fn receive(tcp: TcpListener, udp: UdpSocket, count: &Arc<AtomicUsize>) {
 }
 
 /// Processor time in milliseconds, lines that arrived, and their rate.
-fn measure(side: &Docker, mark: &str, scheme: &str, count: &AtomicUsize) -> Result<[f64; 3], String> {
+fn measure(
+    side: &Docker,
+    mark: &str,
+    scheme: &str,
+    burst: &str,
+    count: &AtomicUsize,
+) -> Result<[f64; 3], String> {
     let flags = format!(
         "run -d -i --name talker --network none --log-driver syslog --log-opt syslog-address={scheme}://{ADDRESS}"
     );
@@ -74,7 +88,7 @@ fn measure(side: &Docker, mark: &str, scheme: &str, count: &AtomicUsize) -> Resu
     // The lines go to the container's output from here, so that no client is attached to it.
     let output = std::fs::File::options().write(true).open(format!("/proc/{pid}/fd/1"));
     let mut output = output.map_err(|e| format!("open the output of the container: {e}"))?;
-    let (processes, burst) = (processes_with(mark), format!("{LINE}\n").repeat(BURST));
+    let processes = processes_with(mark);
     count.store(0, Ordering::Relaxed);
     let (before, begun) = (processor_ms(&processes), Instant::now());
     for number in 0..LINES / BURST {

@@ -1,10 +1,10 @@
 //! Receivers that are gone or stall, and a daemon that is killed.
 
-use crate::receivers::Receiver;
+use crate::receivers::{Hidden, Receiver};
 use crate::{SOON, await_event, await_no_queue, log_flags, run};
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::Case;
-use acceptance::wait;
+use acceptance::{packages, wait};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -13,6 +13,8 @@ pub const CASES: &[Case<Nodes>] = &[
     ("a_receiver_that_comes_back_misses_nothing", a_receiver_comes_back),
     ("what_does_not_fit_the_buffer_is_counted_and_told", what_does_not_fit_is_told),
     ("only_a_blocking_container_waits_for_a_receiver_that_stalls", only_a_blocking_container_waits),
+    ("on_a_full_disk_each_line_arrives_or_is_counted", on_a_full_disk),
+    ("a_certificate_that_is_no_file_is_refused", a_certificate_that_is_no_file),
 ];
 
 const TCP: &str = "syslog syslog-address=tcp://127.0.0.1:5514 syslog-format=rfc5424 tag={{.Name}}";
@@ -124,4 +126,35 @@ fn only_a_blocking_container_waits(nodes: &Nodes) {
     for name in ["waits", "free"] {
         assert_counts_to(&numbers(&rsyslog.await_count(name, 5000)), 5000);
     }
+}
+
+fn on_a_full_disk(nodes: &Nodes) {
+    await_no_queue(nodes);
+    let folder = nodes.playground().nodes[0].data.join("log-queues").display().to_string();
+    let disk = Hidden::new(nodes, &folder);
+    let shell = |script: String| packages::printed(&mut disk.command(&script));
+    shell(format!("mount -o remount,size=256k {folder}"));
+    run(
+        nodes,
+        "--name full",
+        TCP,
+        "seq 100000; for n in $(seq 100001 100100); do echo $n; sleep 0.002; done",
+    );
+    let dropped =
+        await_event(nodes, "full", "log_dropped")["lines"].as_str().and_then(|text| text.parse::<u64>().ok());
+    let files = shell(format!("ls {folder}/*"));
+    assert!(files.lines().count() < 10, "{files}");
+    let (rsyslog, kept) = (Receiver::rsyslog(nodes), 100_100 - dropped.expect("a number"));
+    wait::until("the queue is gone", SOON, || {
+        wait::that(shell(format!("ls {folder}")).is_empty(), "not yet")
+    });
+    assert_counts_to(&numbers(&rsyslog.await_count("full", kept as usize)), kept);
+}
+
+fn a_certificate_that_is_no_file(nodes: &Nodes) {
+    let fifo = nodes.path("fifo.crt").display().to_string();
+    packages::printed(std::process::Command::new("mkfifo").arg(&fifo));
+    let log = log_flags(&format!("syslog syslog-address=tcp+tls://127.0.0.1:1 syslog-tls-ca-cert={fifo}"));
+    let refused = nodes.docker(1).fails(&format!("run --rm {log} {IMAGE} true")).err;
+    assert!(refused.contains("fifo.crt is no regular file"), "{refused}");
 }

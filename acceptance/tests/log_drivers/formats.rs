@@ -197,6 +197,19 @@ fn splunk_gets_events(nodes: &Nodes) {
     let found = sent("raw", "https://localhost:8089/", more);
     assert_eq!(found[1]["record"]["event"], "t tier=front text");
     assert_eq!(found[1]["channel"].as_str().map(str::len), Some(36));
+
+    // This collector takes no request of more than 8000 bytes, and no event with the word "unfit".
+    let log = "splunk splunk-token=right-token splunk-url=http://127.0.0.1:8088 splunk-source=picky splunk-format=raw tag=";
+    run(
+        nodes,
+        "--rm --name picky",
+        log,
+        "{ seq 100; echo unfit; printf '%09000d\\n' 0; seq 101 200; } >/all; cat /all",
+    );
+    let found: Vec<_> =
+        servers.await_count("picky", 200).iter().map(|it| it["record"]["event"].clone()).collect();
+    assert_eq!(found, (1..=200).map(|number| json!(number.to_string())).collect::<Vec<_>>());
+    await_event(nodes, "picky", "log_dropped");
 }
 
 fn a_refused_token_is_never_shown(nodes: &Nodes) {

@@ -109,12 +109,13 @@ fn await_port(nodes: &Nodes, port: u16) {
 /// An empty folder in place of the host's, for the node alone.
 pub struct Hidden {
     holder: String,
-    folder: &'static str,
+    folder: String,
 }
 
 impl Hidden {
-    pub fn new(nodes: &Nodes, folder: &'static str) -> Hidden {
-        let hidden = Hidden { holder: nodes.playground().nodes[0].holder().to_string(), folder };
+    pub fn new(nodes: &Nodes, folder: &str) -> Hidden {
+        let hidden =
+            Hidden { holder: nodes.playground().nodes[0].holder().to_string(), folder: folder.to_owned() };
         packages::printed(
             &mut hidden.command(&format!("mkdir -p {folder} && mount -t tmpfs hidden {folder}")),
         );

@@ -30,7 +30,9 @@ function collector(request, answer) {
     if (authorization !== "Splunk right-token") return answer.writeHead(403).end(`Invalid token in ${authorization}`);
     const body = encoding === "gzip" ? zlib.gunzipSync(Buffer.concat(chunks)) : Buffer.concat(chunks);
     // The events follow each other without anything between them.
-    for (const text of body.toString().split(/(?<=\})(?=\{"host")/)) {
+    if (body.length > 8000) return answer.writeHead(413).end();
+    for (const [number, text] of body.toString().split(/(?<=\})(?=\{"host")/).entries()) {
+      if (text.includes("unfit")) return answer.writeHead(400).end(JSON.stringify({ code: 6, "invalid-event-number": number }));
       const record = JSON.parse(text);
       print({ tag: record.source, encoding, channel, record });
     }

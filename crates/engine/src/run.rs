@@ -119,6 +119,7 @@ pub(crate) fn lost(reason: &str) -> ExitStatus {
         started_at: String::new(),
         finished_at: now,
         dropped_log_lines: 0,
+        untold_log_lines: 0,
         error: Some(reason.to_owned()),
     }
 }

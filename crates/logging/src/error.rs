@@ -28,9 +28,6 @@ pub enum Error {
         /// What is wrong, or what would be right.
         why: String,
     },
-    /// The files for TLS can't be used.
-    #[error("set up TLS for the log receiver")]
-    Trust(#[from] gantry_images::client::TrustError),
     /// The receiver can't be reached, or does not take the lines.
     #[error("{act} log receiver {receiver}")]
     Receiver {

@@ -15,6 +15,7 @@ use crate::route::Connection;
 use crate::stalls::Stalls;
 use gantry_model::error::chain;
 use gantry_plugin::Plugins;
+use gantry_runtime::monitor::LONGEST_LINE;
 use gantry_runtime::monitor::queue::{Header, Kind};
 use jiff::Timestamp;
 use std::path::PathBuf;
@@ -54,7 +55,17 @@ pub(crate) struct Node {
 /// What the engine has last said about a container.
 pub(crate) struct Subject {
     pub origin: Arc<Origin>,
-    pub runs: bool,
+    /// `None` while it runs.
+    pub ended: Option<Ended>,
+}
+
+/// The queue of a container that has ended.
+#[derive(Clone, Copy)]
+pub(crate) struct Ended {
+    /// When its lines are given up.
+    pub deadline: Instant,
+    /// What it took on the disk at the end.
+    pub bytes: u64,
 }
 
 /// See the module's text.
@@ -155,7 +166,7 @@ impl Forwarder {
             self.origin = Arc::clone(&subject.origin);
             self.driver.format = Plan::of(&self.origin)?.driver.format;
         }
-        Ok(subject.runs)
+        Ok(subject.ended.is_none())
     }
 
     fn next_batch(&mut self) -> Result<Option<Batch>> {
@@ -272,10 +283,12 @@ fn encode(
 ) {
     let stream = if header.kind == Kind::Stderr { Stream::Stderr } else { Stream::Stdout };
     let (whole, open) = (text.strip_suffix(b"\n"), &mut pieces[usize::from(stream == Stream::Stderr)]);
-    if whole.is_none() || open.is_some() {
+    // A short text without a newline is the end of the output. The next run must not go on with it.
+    let is_last = whole.is_some() || text.len() < LONGEST_LINE;
+    if !is_last || open.is_some() {
         let first = || Piece { id: unique_id(), ordinal: 0, is_last: false, time: time(header) };
         let piece = open.get_or_insert_with(first);
-        (piece.ordinal, piece.is_last) = (piece.ordinal.saturating_add(1), whole.is_some());
+        (piece.ordinal, piece.is_last) = (piece.ordinal.saturating_add(1), is_last);
     }
     let time = open.as_ref().map_or_else(|| time(header), |piece| piece.time);
     format.encode(&Line { stream, time, text: whole.unwrap_or(text), piece: open.as_ref() }, batch);

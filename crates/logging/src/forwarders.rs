@@ -5,7 +5,7 @@
 
 use crate::driver::{Driver, Plan};
 use crate::error::{Result, in_queue};
-use crate::forwarder::{End, Forwarder, Listener, Node, Subject};
+use crate::forwarder::{End, Ended, Forwarder, Listener, Node, Subject};
 use crate::origin::Origin;
 use crate::route::Connection;
 use crate::stalls::Stalls;
@@ -17,10 +17,10 @@ use rustix::fs::{CWD, Mode};
 use std::collections::HashMap;
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -29,6 +29,12 @@ use tokio_util::task::TaskTracker;
 const ORIGIN: &str = "origin.json";
 /// How long the lines of a container that has ended wait for their receiver.
 const PATIENCE: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long they wait at least under a later daemon, which may be the first one to find the receiver.
+const LAST_TRY: Duration = Duration::from_secs(60);
+/// Name of the empty file whose time is that of the container's end.
+const ENDED: &str = "ended";
+/// Bytes that the queues of all ended containers may take together.
+const ROOM: u64 = 1 << 30;
 /// How long a daemon that ends goes on sending.
 const LAST_CALL: Duration = Duration::from_secs(2);
 
@@ -38,6 +44,7 @@ pub struct Forwarders {
     folder: PathBuf,
     node: Node,
     patience: Duration,
+    room: u64,
     /// By container id. A folder is removed only under this lock.
     subjects: Arc<Mutex<HashMap<String, watch::Sender<Subject>>>>,
     tasks: TaskTracker,
@@ -47,7 +54,14 @@ impl Forwarders {
     /// The queues in a folder. Those that exist wait for [`Forwarders::resume`].
     pub fn new(folder: PathBuf, plugins: Plugins, listener: Listener) -> Forwarders {
         let node = Node { plugins, listener, closing: CancellationToken::new(), stalls: Stalls::default() };
-        Forwarders { folder, node, patience: PATIENCE, subjects: Arc::default(), tasks: TaskTracker::new() }
+        Forwarders {
+            folder,
+            node,
+            patience: PATIENCE,
+            room: ROOM,
+            subjects: Arc::default(),
+            tasks: TaskTracker::new(),
+        }
     }
 
     /// Goes on with the queues that an earlier daemon has left. A container that may run counts as running until
@@ -59,8 +73,8 @@ impl Forwarders {
             let origin: Result<Origin> = origin.map_err(in_queue("read", &entry.path()));
             match origin.and_then(|origin| Ok((Plan::of(&origin)?, origin))) {
                 Ok((plan, origin)) => {
-                    let subject = Subject { runs: may_run(&origin.id), origin: Arc::new(origin) };
-                    self.spawn(plan.driver, None, subject);
+                    let ended = (!may_run(&origin.id)).then(|| self.note_end(&origin.id));
+                    self.spawn(plan.driver, None, Subject { origin: Arc::new(origin), ended });
                 }
                 // The rest of a removal, or of a start that never came.
                 Err(_) if !entry.path().join(ORIGIN).exists() => remove(&entry.path()),
@@ -78,7 +92,7 @@ impl Forwarders {
     pub async fn begin(&self, origin: Origin) -> Result<QueueConfig> {
         let (plan, folder) = (Plan::of(&origin)?, self.folder.join(&origin.id));
         let queue = QueueConfig { folder: folder.clone(), limit: plan.limit, when_full: plan.when_full };
-        let subject = Subject { origin: Arc::new(origin), runs: true };
+        let subject = Subject { origin: Arc::new(origin), ended: None };
         // The lines of an earlier run may still be on their way. The new ones follow them.
         if let Some(known) = self.subjects().get(&subject.origin.id) {
             prepare(&folder, &subject.origin).map_err(in_queue("make", &folder))?;
@@ -101,9 +115,24 @@ impl Forwarders {
 
     /// A container's monitor writes no more lines.
     pub fn end(&self, id: &str) {
-        if let Some(subject) = self.subjects().get(id) {
-            subject.send_if_modified(|subject| std::mem::take(&mut subject.runs));
+        let subjects = self.subjects();
+        if let Some(subject) = subjects.get(id).filter(|subject| subject.borrow().ended.is_none()) {
+            let ended = self.note_end(id);
+            subject.send_modify(|subject| subject.ended = Some(ended));
+            make_room(&subjects, self.room);
         }
+    }
+
+    /// Notes the time of a container's end in its queue, unless an earlier daemon has.
+    fn note_end(&self, id: &str) -> Ended {
+        let folder = self.folder.join(id);
+        // Without the file, the time begins again with the next daemon.
+        let _ = fs::File::create_new(folder.join(ENDED));
+        let noted = folder.join(ENDED).metadata().and_then(|file| file.modified()).ok();
+        let waited = noted.and_then(|time| time.elapsed().ok()).unwrap_or_default();
+        let left = self.patience.saturating_sub(waited).max(LAST_TRY.min(self.patience));
+        let files = fs::read_dir(&folder).into_iter().flatten().flatten().flat_map(|entry| entry.metadata());
+        Ended { deadline: Instant::now() + left, bytes: files.map(|file| file.blocks() * 512).sum() }
     }
 
     /// Whose lines can't be delivered now, since when, and why.
@@ -135,8 +164,9 @@ impl Forwarders {
     async fn keep(self, id: String, mut forwarder: Forwarder, mut subject: watch::Receiver<Subject>) {
         loop {
             let end = tokio::select! {
+                biased;
                 end = forwarder.run() => Some(end),
-                () = ended_long_ago(&mut subject, self.patience) => None,
+                () = ended_long_ago(&mut subject) => None,
                 () = async { self.node.closing.cancelled().await; tokio::time::sleep(LAST_CALL).await } => return,
             };
             forwarder.close().await;
@@ -155,11 +185,28 @@ impl Forwarders {
     }
 }
 
-async fn ended_long_ago(subject: &mut watch::Receiver<Subject>, patience: Duration) {
+async fn ended_long_ago(subject: &mut watch::Receiver<Subject>) {
     loop {
-        let ended = subject.wait_for(|subject| !subject.runs).await.is_ok();
-        if !ended || tokio::time::timeout(patience, subject.changed()).await.is_err() {
+        let ended =
+            subject.wait_for(|subject| subject.ended.is_some()).await.ok().and_then(|subject| subject.ended);
+        let Some(Ended { deadline, .. }) = ended else { return };
+        if tokio::time::timeout_at(deadline.into(), subject.changed()).await.is_err() {
             return;
+        }
+    }
+}
+
+/// Gives up the oldest queues of ended containers until the others fit. A receiver that is away must not fill the disk.
+fn make_room(subjects: &HashMap<String, watch::Sender<Subject>>, room: u64) {
+    let mut all: Vec<_> =
+        subjects.values().filter_map(|subject| Some((subject.borrow().ended?, subject))).collect();
+    all.sort_unstable_by_key(|(ended, _)| std::cmp::Reverse(ended.deadline));
+    // The newest one stays, however large its buffer is.
+    let mut taken = all.first().map_or(0, |(newest, _)| newest.bytes);
+    for (ended, subject) in all.into_iter().skip(1) {
+        taken += ended.bytes;
+        if taken > room && ended.bytes > 0 {
+            subject.send_modify(|subject| subject.ended = Some(Ended { deadline: Instant::now(), bytes: 0 }));
         }
     }
 }
@@ -170,6 +217,7 @@ fn prepare(folder: &Path, origin: &Origin) -> io::Result<()> {
     if !folder.join(BELL).exists() {
         rustix::fs::mkfifoat(CWD, folder.join(BELL), Mode::RUSR | Mode::WUSR)?;
     }
+    let _first_run = fs::remove_file(folder.join(ENDED));
     let half = folder.join("origin.half");
     let mut file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&half)?;
     file.write_all(&serde_json::to_vec(origin)?)?;

@@ -17,7 +17,7 @@
 //! | `driver` | the drivers by name, and the options that all of them have |
 //! | `syslog`, `journald`, `fluentd`, `gelf`, `splunk`, `plugin` | the options and the format of each |
 //! | `plugin::reading` | the lines that a plug-in gives back, for a container without a cache |
-//! | `route`, `link` | how a batch gets to a receiver, and when it counts as delivered |
+//! | `route`, `link`, `udp` | how a batch gets to a receiver, and when it counts as delivered |
 //! | `line`, `origin`, `options`, `error` | the nouns |
 
 mod driver;
@@ -37,6 +37,7 @@ mod route;
 mod splunk;
 mod stalls;
 mod syslog;
+mod udp;
 
 pub use driver::{NAMES, check};
 pub use error::Error;

@@ -1,19 +1,18 @@
 //! Sockets to receivers: their addresses, and how to know that they have taken some bytes.
 
-use crate::error::Result;
 use crate::line::Batch;
-use gantry_images::client::Trust;
+use crate::udp::Udp;
+use gantry_images::client::{Trust, TrustError};
 use rustix::io::Errno;
-use rustix::net::{MMsgHdr, SendAncillaryBuffer, SendFlags};
 use std::fmt;
-use std::io::{self, IoSlice};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::io;
+use std::net::Ipv6Addr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream};
+use tokio::net::{TcpStream, UnixDatagram, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::ClientConfig;
@@ -21,8 +20,8 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 /// The places of the machine's own syslog.
 const LOCAL: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
-/// The most datagrams of one call. It keeps its thread for about a millisecond.
-const TOGETHER: usize = 256;
+/// The most bytes of a file with certificates. All of Debian's authorities take a quarter of a megabyte.
+const LONGEST_FILE: u64 = 4 << 20;
 
 /// A host and a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +53,7 @@ impl fmt::Display for Host {
 }
 
 /// Whom to trust, and as who to appear.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Tls {
     /// Without this file, the host's authorities count.
     pub authority: Option<PathBuf>,
@@ -63,18 +62,48 @@ pub(crate) struct Tls {
     /// The name in the receiver's certificate, if it is not the host's.
     pub name: Option<String>,
     pub takes_any: bool,
+    /// Held while the files are read. So a file system that hangs keeps one thread, however often it is tried.
+    pub reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Tls {
     /// Reads the files. That happens for each connection, so renewed certificates are used.
-    pub fn config(&self) -> Result<Arc<ClientConfig>> {
+    pub async fn config(&self) -> io::Result<Arc<ClientConfig>> {
+        let (tls, turn) = (self.clone(), Arc::clone(&self.reading).lock_owned().await);
+        let (tell, told) = tokio::sync::oneshot::channel();
+        // Not a thread of tokio's, for which the daemon's end would wait.
+        std::thread::Builder::new().spawn(move || {
+            let _turn = turn;
+            // Nobody listens if it has taken too long.
+            let _ = tell.send(tls.check_files().and_then(|()| tls.read().map_err(io::Error::other)));
+        })?;
+        told.await.map_err(io::Error::other)?
+    }
+
+    /// A FIFO or a device would be read for ever. A file that is missing gets its error later.
+    fn check_files(&self) -> io::Result<()> {
+        let mut paths =
+            self.authority.iter().chain(self.own.iter().flat_map(|(certificate, key)| [certificate, key]));
+        match paths
+            .find(|path| path.metadata().is_ok_and(|file| !file.is_file() || file.len() > LONGEST_FILE))
+        {
+            Some(path) => Err(io::Error::other(format!(
+                "{} is no regular file of up to {} MiB",
+                path.display(),
+                LONGEST_FILE >> 20
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn read(&self) -> Result<Arc<ClientConfig>, TrustError> {
         let trust = Trust::of_files(self.authority.as_deref(), self.own.clone())?;
-        Ok(if self.takes_any { trust.unverified(true)? } else { trust.verified(true)? })
+        if self.takes_any { trust.unverified(true) } else { trust.verified(true) }
     }
 }
 
 /// Where a receiver listens.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) enum Address {
     Tcp(Host),
     Tls(Host, Tls),
@@ -100,7 +129,7 @@ impl fmt::Display for Address {
 impl Address {
     pub async fn connect(&self) -> io::Result<Link> {
         match self {
-            Address::Udp(host) => udp(host).await.map(Link::Udp),
+            Address::Udp(host) => Udp::connect(host).await.map(Link::Udp),
             Address::Unixgram(path) => unixgram(path),
             Address::Local => local().await,
             _ => self.stream().await.map(Link::Stream),
@@ -114,7 +143,7 @@ impl Address {
             Address::Tls(host, tls) => {
                 let name = ServerName::try_from(tls.name.as_ref().unwrap_or(&host.0).clone());
                 let (name, socket) = (name.map_err(io::Error::other)?, tcp(host).await?);
-                let connector = TlsConnector::from(tls.config().map_err(io::Error::other)?);
+                let connector = TlsConnector::from(tls.config().await?);
                 let mut stream = Stream(Box::new(connector.connect(name, socket).await?));
                 // In TLS 1.3 a server refuses our certificate only after the handshake. Lines must not count as taken before.
                 stream.watch(Duration::from_millis(100)).await?;
@@ -130,17 +159,6 @@ async fn tcp(host: &Host) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
     rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
     Ok(stream)
-}
-
-/// No answer tells which address of a name is right. Most receivers listen on IPv4 only, so that goes first.
-async fn udp(host: &Host) -> io::Result<UdpSocket> {
-    let found = tokio::net::lookup_host((host.0.as_str(), host.1)).await?.min_by_key(SocketAddr::is_ipv6);
-    let target = found.ok_or_else(|| io::Error::other("the name has no address"))?;
-    let own: SocketAddr =
-        if target.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
-    let socket = UdpSocket::bind(own).await?;
-    socket.connect(target).await?;
-    Ok(socket)
 }
 
 fn unixgram(path: impl AsRef<std::path::Path>) -> io::Result<Link> {
@@ -164,52 +182,32 @@ async fn local() -> io::Result<Link> {
 /// An open socket.
 pub(crate) enum Link {
     Stream(Stream),
-    Udp(UdpSocket),
+    Udp(Udp),
     Unixgram(UnixDatagram),
 }
 
 impl Link {
     /// Sends messages. Returns how many of them are too large for a datagram.
     pub async fn send(&mut self, batch: &Batch) -> io::Result<u64> {
+        let socket = match self {
+            Link::Stream(stream) => return stream.send(&batch.bytes).await.map(|()| 0),
+            Link::Udp(udp) => return udp.send(batch).await,
+            Link::Unixgram(socket) => socket,
+        };
         let mut too_large = 0;
-        let sent = if let Link::Udp(socket) = self { send_together(socket, batch).await? } else { 0 };
-        for message in batch.messages().skip(sent) {
-            let sent = match self {
-                Link::Stream(stream) => return stream.send(&batch.bytes).await.map(|()| 0),
-                Link::Udp(socket) => socket.send(message).await,
-                Link::Unixgram(socket) => socket.send(message).await,
-            };
-            match sent {
-                Err(error) if Errno::from_io_error(&error) == Some(Errno::MSGSIZE) => too_large += 1,
-                other => drop(other?),
-            }
+        for message in batch.messages() {
+            too_large += lost(socket.send(message).await)?;
         }
-        // The kernel hears of a closed port only after a datagram has gone there.
-        let refusal = if let Link::Udp(socket) = self { socket.take_error()? } else { None };
-        refusal.map_or(Ok(too_large), Err)
+        Ok(too_large)
     }
 }
 
-/// Sends the first messages of a batch, many with each call, and returns how many. It stops at the first one that makes trouble.
-/// The rest must go one by one, because such a call does not tell an error after its first message (sendmmsg(2), BUGS).
-async fn send_together(socket: &UdpSocket, batch: &Batch) -> io::Result<usize> {
-    let (messages, mut sent) = (batch.messages().map(IoSlice::new).collect::<Vec<_>>(), 0);
-    for group in messages.chunks(TOGETHER) {
-        match send_group(socket, group) {
-            Ok(count) if count == group.len() => sent += count,
-            Ok(count) => return Ok(sent + count),
-            Err(Errno::AGAIN | Errno::MSGSIZE | Errno::INTR) => break,
-            Err(error) => return Err(error.into()),
-        }
-        tokio::task::yield_now().await;
+/// 1 if a datagram was too large, and 0 if it was sent.
+pub(crate) fn lost(sent: io::Result<usize>) -> io::Result<u64> {
+    match sent {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::MSGSIZE) => Ok(1),
+        other => other.map(|_| 0),
     }
-    Ok(sent)
-}
-
-fn send_group(socket: &UdpSocket, group: &[IoSlice<'_>]) -> rustix::io::Result<usize> {
-    let mut controls: Vec<_> = group.iter().map(|_| SendAncillaryBuffer::default()).collect();
-    let headers = group.chunks(1).zip(&mut controls).map(|(message, control)| MMsgHdr::new(message, control));
-    rustix::net::sendmmsg(socket, &mut headers.collect::<Vec<_>>(), SendFlags::empty())
 }
 
 /// What bytes go over.
@@ -273,54 +271,5 @@ impl Stream {
         // One that talks all the time must not keep us busy.
         tokio::time::sleep(time).await;
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn batch(messages: &[Vec<u8>]) -> Batch {
-        let mut batch = Batch::default();
-        for message in messages {
-            batch.put(&[message]);
-            batch.end();
-        }
-        batch
-    }
-
-    async fn pair() -> (Link, UdpSocket) {
-        let receiver = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let host = Host("127.0.0.1".to_owned(), receiver.local_addr().unwrap().port());
-        (Address::Udp(host).connect().await.unwrap(), receiver)
-    }
-
-    /// Needs root for the receiver's buffer.
-    #[tokio::test]
-    async fn each_datagram_arrives_once_and_in_order_around_one_that_is_too_large() {
-        for place in [0, 7, TOGETHER, TOGETHER + 7] {
-            let (mut link, receiver) = pair().await;
-            rustix::net::sockopt::set_socket_recv_buffer_size_force(&receiver, 4 << 20).unwrap();
-            let mut messages: Vec<_> =
-                (0..2 * TOGETHER).map(|number| number.to_string().into_bytes()).collect();
-            messages[place] = vec![0; 70_000];
-            assert_eq!(link.send(&batch(&messages)).await.unwrap(), 1);
-            messages.remove(place);
-            let mut buffer = [0; 16];
-            for message in messages {
-                let length = tokio::time::timeout(Duration::from_secs(20), receiver.recv(&mut buffer)).await;
-                assert_eq!(buffer[..length.unwrap().unwrap()], message);
-            }
-        }
-    }
-
-    #[tokio::test]
-    async fn a_closed_port_fails_a_batch_of_any_length() {
-        for count in [1, 2, 3, TOGETHER, TOGETHER + 1] {
-            let (mut link, receiver) = pair().await;
-            drop(receiver);
-            let error = link.send(&batch(&vec![b"line".to_vec(); count])).await.unwrap_err();
-            assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused, "{count}");
-        }
     }
 }

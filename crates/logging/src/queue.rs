@@ -2,7 +2,7 @@
 //!
 //! The cursor is written after each batch. So a daemon that is killed sends one batch twice at worst, and leaves none out.
 
-use gantry_runtime::monitor::queue::{BELL, HEADER_LEN, Header, segment, segments};
+use gantry_runtime::monitor::queue::{BELL, Header, record, segment, segments};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -85,14 +85,6 @@ impl Reader {
             options.write(true).create(true).truncate(false).mode(0o600).open(self.folder.join(CURSOR))?;
         file.write_all_at([self.place.0.to_le_bytes(), self.place.1.to_le_bytes()].as_flattened(), 0)
     }
-}
-
-/// The first record and what follows it, if it is whole.
-fn record(bytes: &[u8]) -> Option<(Header, &[u8], &[u8])> {
-    let (header, rest) = bytes.split_first_chunk::<HEADER_LEN>()?;
-    let header = Header::decode(header)?;
-    let (text, rest) = rest.split_at_checked(usize::from(header.length))?;
-    Some((header, text, rest))
 }
 
 /// Waits until the monitor has rung since the last call. The bell is open only meanwhile, so a busy monitor wakes nobody.

@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 /// How long a receiver may take to accept a connection.
 const CONNECTING: Duration = Duration::from_secs(10);
 /// How long it may take for a batch, if its protocol has answers.
-const ANSWERING: Duration = Duration::from_secs(60);
+pub(crate) const ANSWERING: Duration = Duration::from_secs(60);
 
 /// See the module's text.
 pub(crate) enum Route {
@@ -53,7 +53,7 @@ impl Route {
     /// connection if it has made one.
     pub async fn begin(&self, plugins: &Plugins, needs_receiver: bool) -> Result<Option<Connection>> {
         if let Ok(Address::Tls(_, tls)) = self.place() {
-            tls.config()?;
+            within(CONNECTING, tls.config()).await.map_err(self.failed("set up TLS for"))?;
         }
         match self {
             // A plug-in hears of each container, and may refuse its options.
@@ -89,7 +89,7 @@ impl Route {
             Connection::Acknowledged(stream) => {
                 within(ANSWERING, fluentd::send(stream, batch)).await.map(|()| 0)
             }
-            Connection::Collector(client) => within(ANSWERING, client.send(batch)).await.map(|()| 0),
+            Connection::Collector(client) => client.send(batch).await,
             Connection::Plugin(fifo) => fifo.send(batch).await.map(|()| 0),
         };
         sent.map_err(self.failed("send to"))
@@ -114,7 +114,7 @@ impl Route {
     }
 }
 
-async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let silent =
         |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {} s", limit.as_secs()));
     tokio::time::timeout(limit, work).await.map_err(silent)?

@@ -6,7 +6,7 @@ use crate::line::{Batch, Format, Line, unique_id};
 use crate::link::{Address, Host, Tls};
 use crate::options::Options;
 use crate::origin::host_name;
-use crate::route::Route;
+use crate::route::{ANSWERING, Route, within};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -66,9 +66,9 @@ pub(crate) fn driver(options: &mut Options<'_>, about: &About<'_>) -> Result<Dri
 fn collector(options: &mut Options<'_>) -> Result<Collector> {
     let tls = Tls {
         authority: options.path("splunk-capath"),
-        own: None,
         name: options.text("splunk-caname").map(str::to_owned),
         takes_any: options.switch("splunk-insecureskipverify")?.unwrap_or(false),
+        ..Tls::default()
     };
     let found = match options.required("splunk-url")?.split_once("://") {
         Some(("http", rest)) => Host::parse(rest, Some(80)).map(|host| (rest, Address::Tcp(host))),
@@ -150,7 +150,29 @@ impl Collector {
 
     /// Asks whether it is a collector, on a connection of its own.
     pub async fn verify(&self) -> io::Result<()> {
-        self.connect().await?.ask(Request::builder().method(Method::OPTIONS), Vec::new()).await
+        let mut client = self.connect().await?;
+        let answer = client.ask(Request::builder().method(Method::OPTIONS), Vec::new()).await?;
+        client.accepted(&answer)
+    }
+}
+
+/// What a collector has said to a request.
+struct Answer {
+    status: StatusCode,
+    text: Bytes,
+}
+
+impl Answer {
+    /// The place of an event among so many that is refused for its own content. A wrong token or index may be mended.
+    fn bad_event(&self, count: usize) -> Option<usize> {
+        if self.status == StatusCode::PAYLOAD_TOO_LARGE {
+            return (count == 1).then_some(0);
+        }
+        let said: serde_json::Value = serde_json::from_slice(&self.text).ok()?;
+        // Invalid data, no event, a blank event, wrong fields ("Troubleshoot HTTP Event Collector" in Splunk's manual).
+        let is_bad =
+            self.status == StatusCode::BAD_REQUEST && matches!(said["code"].as_u64()?, 6 | 12 | 13 | 15);
+        usize::try_from(said["invalid-event-number"].as_u64()?).ok().filter(|place| is_bad && *place < count)
     }
 }
 
@@ -162,7 +184,28 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub async fn send(&mut self, batch: &Batch) -> io::Result<()> {
+    /// Sends events. Returns how many of them the collector will never take, which must not hold up the others.
+    pub async fn send(&mut self, batch: &Batch) -> io::Result<u64> {
+        let events: Vec<&[u8]> = batch.messages().collect();
+        let (mut rest, mut most, mut refused) = (events.as_slice(), events.len(), 0);
+        while !rest.is_empty() {
+            let part = &rest[..rest.len().min(most)];
+            let answer = within(ANSWERING, self.post(part.concat())).await?;
+            match answer.bad_event(part.len()) {
+                // It has kept the events before that one.
+                Some(bad) => (rest, refused) = (&rest[bad + 1..], refused + 1),
+                None if answer.status == StatusCode::PAYLOAD_TOO_LARGE => most = part.len() / 2,
+                None => rest = self.accepted(&answer).map(|()| &rest[part.len()..])?,
+            }
+            // A server may close the connection after a refusal.
+            if answer.status != StatusCode::OK {
+                *self = within(ANSWERING, self.collector.connect()).await?;
+            }
+        }
+        Ok(refused)
+    }
+
+    async fn post(&mut self, events: Vec<u8>) -> io::Result<Answer> {
         let mut request = Request::builder().method(Method::POST);
         request = request.header(AUTHORIZATION, format!("{SCHEME}{}", self.collector.token));
         if self.collector.has_channel {
@@ -171,13 +214,13 @@ impl Client {
                 format!("{}-{}-4{}-8{}-{}", &id[..8], &id[8..12], &id[12..15], &id[15..18], &id[18..30]);
             request = request.header("X-Splunk-Request-Channel", uuid);
         }
-        let Some(level) = self.collector.gzip else { return self.ask(request, batch.bytes.clone()).await };
+        let Some(level) = self.collector.gzip else { return self.ask(request, events).await };
         let mut packer = GzEncoder::new(Vec::new(), level);
-        packer.write_all(&batch.bytes)?;
+        packer.write_all(&events)?;
         self.ask(request.header(CONTENT_ENCODING, "gzip"), packer.finish()?).await
     }
 
-    async fn ask(&mut self, request: http::request::Builder, body: Vec<u8>) -> io::Result<()> {
+    async fn ask(&mut self, request: http::request::Builder, body: Vec<u8>) -> io::Result<Answer> {
         let request = request.uri(PATH).header(HOST, &self.collector.host).body(Full::from(body));
         self.requests.ready().await.map_err(io::Error::other)?;
         let answer =
@@ -185,12 +228,15 @@ impl Client {
         let status = answer.status();
         let text =
             Limited::new(answer.into_body(), LONGEST_ANSWER).collect().await.map(|text| text.to_bytes());
-        if status == StatusCode::OK {
+        Ok(Answer { status, text: text.unwrap_or_default() })
+    }
+
+    fn accepted(&self, Answer { status, text }: &Answer) -> io::Result<()> {
+        if *status == StatusCode::OK {
             return Ok(());
         }
         // An answer may repeat the request.
-        let text =
-            String::from_utf8_lossy(&text.unwrap_or_default()).replace(&self.collector.token, "(token)");
+        let text = String::from_utf8_lossy(text).replace(&self.collector.token, "(token)");
         let shown: String = text.chars().filter(|one| !one.is_control()).take(SHOWN).collect();
         Err(io::Error::other(format!("it answered {status}: {shown}")))
     }

@@ -65,7 +65,7 @@ fn tls(options: &mut Options<'_>) -> Result<Tls> {
     // Docker skips the check whatever the value is. Here, "false" means what it says.
     let takes_any =
         options.raw("syslog-tls-skip-verify").is_some_and(|text| crate::options::switch(text) != Some(false));
-    Ok(Tls { authority: options.path("syslog-tls-ca-cert"), own, name: None, takes_any })
+    Ok(Tls { authority: options.path("syslog-tls-ca-cert"), own, takes_any, ..Tls::default() })
 }
 
 fn address(text: &str, tls: Tls) -> Option<Address> {

@@ -19,6 +19,7 @@ mod subject;
 
 pub use config::{LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, RuntimeChoice, WhenFull};
 pub use frame::{Frame, FrameHeader, FrameKind, Subscription};
+pub use log::LONGEST_LINE;
 pub use report::{ExitStatus, Report};
 pub use serve::Start;
 

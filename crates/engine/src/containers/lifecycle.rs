@@ -238,6 +238,7 @@ impl Containers {
     pub(crate) async fn ended(&self, container: &Arc<Container>, status: ExitStatus) {
         container.set_run(None);
         container.drop_pending();
+        self.processes.tell_of_dropped_lines(container, status.untold_log_lines);
         self.after_run(container).await;
         let finished = status.finished_at.parse().unwrap_or_else(|_| Timestamp::now());
         let (pause, ran, auto_remove) = self.note_end(container, &status, finished);

@@ -52,6 +52,15 @@ impl Processes {
         self.forwarders.begin(origin).await.map(Some).map_err(failed)
     }
 
+    /// Tells of lines that a monitor has dropped, and could not note in its queue.
+    pub(crate) fn tell_of_dropped_lines(&self, container: &Container, lines: u64) {
+        if lines > 0
+            && let Some(origin) = origin(container)
+        {
+            self.context.publish(event(&origin, Report::Dropped(lines)));
+        }
+    }
+
     /// Reads the log of a container without a file, if its plug-in can.
     pub(super) async fn logs_of_plugin(
         &self,

@@ -31,8 +31,12 @@ impl Bench {
 
     /// Runs a container that writes these lines.
     async fn run(&self, driver: &str, options: &str, lines: &[&str]) {
+        self.run_as("first", driver, options, lines).await;
+    }
+
+    async fn run_as(&self, id: &str, driver: &str, options: &str, lines: &[&str]) {
         let options = format!("{driver}-address=unix://{}/socket {options}", self.folder.path().display());
-        let origin = origin(driver, &options);
+        let origin = Origin { id: id.to_owned(), ..origin(driver, &options) };
         let mut queue = Queue::open(self.forwarders.begin(origin.clone()).await.unwrap());
         lines.iter().for_each(|line| queue.push(Kind::Stdout, jiff::Timestamp::now(), line.as_bytes()));
         queue.finish();
@@ -86,4 +90,29 @@ async fn the_lines_of_an_ended_container_are_given_up_at_last_and_counted() {
     assert!(matches!(bench.report().await, Report::Failed(why) if why.contains("No such file")));
     assert_eq!(bench.report().await, Report::Dropped(3));
     bench.await_no_queue().await;
+}
+
+#[tokio::test]
+async fn the_oldest_queue_of_an_ended_container_makes_room_for_newer_ones() {
+    let mut bench = Bench::new(PATIENCE);
+    bench.forwarders.room = 1;
+    bench.run_as("old", "syslog", "", &["one\n", "two\n"]).await;
+    assert!(matches!(bench.report().await, Report::Failed(_)));
+    bench.run_as("new", "syslog", "", &["three\n"]).await;
+    let reports = [bench.report().await, bench.report().await];
+    assert!(reports.contains(&Report::Dropped(2)), "{reports:?}");
+    let listener = bench.listen();
+    let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+    assert!(lines.next_line().await.unwrap().unwrap().ends_with(": three"));
+    assert_eq!(bench.report().await, Report::Resumed);
+    bench.await_no_queue().await;
+}
+
+#[tokio::test]
+async fn a_later_daemon_does_not_begin_the_patience_again() {
+    let bench = Bench::new(PATIENCE);
+    bench.run("syslog", "", &["one\n"]).await;
+    let note = fs::File::open(bench.forwarders.folder.join("first").join(ENDED)).unwrap();
+    note.set_modified(std::time::SystemTime::now() - PATIENCE).unwrap();
+    assert!(bench.forwarders.note_end("first").deadline <= Instant::now() + LAST_TRY);
 }

@@ -82,6 +82,11 @@ impl Log {
         self.file.as_ref().map_or(0, JsonFile::dropped)
     }
 
+    /// Dropped lines of which the receiver will not hear.
+    pub fn untold(&self) -> u64 {
+        self.queue.as_ref().map_or(0, Queue::untold)
+    }
+
     /// Whether the program has to wait for its receiver.
     pub fn holds_output(&self) -> bool {
         self.queue.as_ref().is_some_and(Queue::holds_output)

@@ -117,6 +117,11 @@ impl Queue {
         self.write_out(true);
     }
 
+    /// Dropped lines of which the queue does not tell, because even that found no room.
+    pub fn untold(&self) -> u64 {
+        self.untold
+    }
+
     /// Whether the program has to wait.
     pub fn holds_output(&self) -> bool {
         self.is_full && self.config.when_full == WhenFull::Wait
@@ -137,11 +142,11 @@ impl Queue {
         if self.lines == 0 && self.untold == 0 {
             return;
         }
-        let written = self.make_room(beyond_limit).and_then(|()| self.append());
-        if written.is_err() {
-            self.present = None;
-            self.untold += self.lines;
-        }
+        let written = match self.make_room(beyond_limit) {
+            Ok(()) => self.append(),
+            Err(_) => 0,
+        };
+        self.untold += self.lines - written;
         self.lines = 0;
         self.pending.clear();
     }
@@ -153,6 +158,7 @@ impl Queue {
         if self.present.as_ref().is_some_and(|(_, length)| *length < longest) {
             return Ok(());
         }
+        self.present = None;
         self.is_full = self.waiting()? >= self.config.limit;
         if self.is_full && !beyond_limit {
             return Err(io::ErrorKind::QuotaExceeded.into());
@@ -174,8 +180,9 @@ impl Queue {
         Ok(newest + segment(&self.config.folder, *newest).metadata()?.len() + 1)
     }
 
-    fn append(&mut self) -> io::Result<()> {
-        let Some((file, length)) = &mut self.present else { return Err(io::ErrorKind::NotFound.into()) };
+    /// Returns how many of the pending lines are written whole.
+    fn append(&mut self) -> u64 {
+        let Some((file, length)) = &mut self.present else { return 0 };
         let mut note = Vec::new();
         if self.untold > 0 {
             encode(Kind::Dropped, jiff::Timestamp::now(), self.untold.to_string().as_bytes(), &mut note);
@@ -184,11 +191,35 @@ impl Queue {
             self.untold = 0;
             file.write_all(&self.pending)
         });
-        *length += (note.len() + self.pending.len()) as u64;
         // A full FIFO has been rung already. After a failure the daemon removes what is left of the segment.
         let _ = self.bell.as_ref().map(|mut bell| bell.write(&[0]));
-        written
+        let before = *length + note.len() as u64;
+        if written.is_ok() {
+            *length = before + self.pending.len() as u64;
+            return self.lines;
+        }
+        // An empty segment serves the next try. Otherwise a full disk would get a new file for each.
+        let now = file.metadata().map(|data| data.len()).ok();
+        self.present.take_if(|_| now != Some(0));
+        let kept = usize::try_from(now.unwrap_or(0).saturating_sub(before)).ok();
+        kept.and_then(|kept| self.pending.get(..kept)).map_or(0, whole_records)
     }
+}
+
+fn whole_records(mut bytes: &[u8]) -> u64 {
+    let mut count = 0;
+    while let Some((.., rest)) = record(bytes) {
+        (count, bytes) = (count + 1, rest);
+    }
+    count
+}
+
+/// The first record and what follows it, if it is whole.
+pub fn record(bytes: &[u8]) -> Option<(Header, &[u8], &[u8])> {
+    let (header, rest) = bytes.split_first_chunk::<HEADER_LEN>()?;
+    let header = Header::decode(header)?;
+    let (text, rest) = rest.split_at_checked(usize::from(header.length))?;
+    Some((header, text, rest))
 }
 
 fn encode(kind: Kind, time: jiff::Timestamp, text: &[u8], out: &mut Vec<u8>) {

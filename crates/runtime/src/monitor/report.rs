@@ -56,6 +56,9 @@ pub struct ExitStatus {
     /// Log lines that could not be written (disk full).
     #[serde(default)]
     pub dropped_log_lines: u64,
+    /// Lines for a receiver that were dropped at the end, when there was no room even to note that in the queue.
+    #[serde(default)]
+    pub untold_log_lines: u64,
     /// Why the end could not be handled properly, such as a failed clean-up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

@@ -373,6 +373,7 @@ impl Monitor {
             started_at: self.started_at.clone(),
             finished_at: clock::now(),
             dropped_log_lines: 0,
+            untold_log_lines: 0,
             error: Some(message.clone()),
         };
         self.remember(&status);
@@ -471,7 +472,8 @@ impl Monitor {
         if let Some(log) = &mut self.log {
             log.finish();
         }
-        let dropped_log_lines = self.log.take().map_or(0, |log| log.dropped());
+        let (dropped_log_lines, untold_log_lines) =
+            self.log.take().map_or((0, 0), |log| (log.dropped(), log.untold()));
         let mut status = ExitStatus {
             exit_code: ended.exit_code(),
             signal: ended.signal(),
@@ -479,6 +481,7 @@ impl Monitor {
             started_at: self.started_at.clone(),
             finished_at: clock::now(),
             dropped_log_lines,
+            untold_log_lines,
             error: (self.phase == Phase::Fenced && ended.signal().is_some()).then(|| RAN_OUT.to_owned()),
         };
         self.remember(&status);
