@@ -45,6 +45,11 @@ fn remapped((): &()) {
         refuses(&docker, &format!("run --rm {flag} sample:1 true"), "incompatible with user namespaces");
     }
     shares_ipc(&machine);
+    refuses(
+        &machine.cli(),
+        "run --rm --userns private --pid container:web sample:1 true",
+        "the ids of all others",
+    );
     refuses(&docker, "run --rm --user 100000 sample:1 true", "has only the ids 0 to 65535");
     let file = machine.write("app/Dockerfile", "FROM sample:1\nRUN true\n");
     refuses(
@@ -139,17 +144,20 @@ fn private((): &()) {
     let mut machine = Machine::up(Owner::Root, "");
     let (docker, cli) = (machine.docker.clone(), machine.cli());
     let root = |name: &str| docker.ok_args(&["exec", name, "awk", "{print $2}", "/proc/self/uid_map"]);
-    cli.ok("run -d --name one --userns private -v data:/data sample:1");
-    machine.exec("one", "echo 1 > /data/file; chmod 600 /data/file");
+    let own = format!("-v {}:/own", machine.path("own").display());
+    cli.ok(&format!("run -d --name one --userns private -v data:/data {own} sample:1"));
+    machine.exec("one", "umask 077; echo 1 > /data/file; echo mine > /own/file");
+    let first = root("one");
+    docker.ok("stop one");
     machine.stop("KILL");
     machine.start();
-    cli.ok("run -d --name two --userns auto -v data:/data sample:1");
+    cli.ok(&format!("run -d --name two --userns auto -v data:/data {own} sample:1"));
+    refuses(&docker, "exec two cat /own/file", "Permission denied");
+    docker.ok("start one");
+    assert_eq!(machine.exec("one", "cat /own/file"), "mine");
     docker.ok("run -d --name plain sample:1");
-    assert_eq!(
-        ["one", "two", "plain"].map(root),
-        ["1879113728", "1879179264", "0"],
-        "the first block is for userns-remap"
-    );
+    docker.ok("run -d --name beside --network container:one sample:1");
+    assert_eq!(["one", "beside", "plain"].map(root), [first.as_str(), first.as_str(), "0"]);
     assert_eq!(machine.exec("two", "cat /data/file"), "1");
     refuses(
         &cli,

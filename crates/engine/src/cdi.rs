@@ -128,8 +128,7 @@ impl Devices {
     pub fn views(&self, claims: &[Claim]) -> Vec<DeviceView> {
         let mut all: Vec<(claims::Device, DeviceView)> = Vec::new();
         for (device, place) in self.described().filter(|(device, _)| !device.name.ends_with("=all")) {
-            let is_same = |other: &claims::Device| !other.nodes.is_empty() && other.nodes == device.nodes;
-            if let Some((_, view)) = all.iter_mut().find(|(other, _)| is_same(other)) {
+            if let Some((_, view)) = all.iter_mut().find(|(other, _)| other.overlaps(&device)) {
                 view.names.push(device.name);
                 // Numbers move up when a device goes. A serial number stays, and is longer.
                 view.names.sort_by_key(|name| std::cmp::Reverse(name.len()));

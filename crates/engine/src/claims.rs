@@ -88,6 +88,11 @@ impl Claims {
         self.lock().remove(id);
     }
 
+    /// What the root of a run is on the host, if its ids are shifted.
+    pub fn root_of(&self, id: &str) -> Option<u32> {
+        self.lock().get(id)?.root
+    }
+
     /// All claims.
     pub fn all(&self) -> Vec<Claim> {
         self.lock().values().cloned().collect()

@@ -1,11 +1,12 @@
 //! The host's ids for containers with a user namespace (subuid(5)).
 //!
-//! No file of the engine has such an id on the disk, because mounts shift the owners. So a container may get other ids at
-//! each start, and the host needs no account for them.
+//! No file of the engine has such an id on the disk, because mounts shift the owners. So the host needs no account for them.
+//! Files in folders of the host do get them, so a container keeps its own ids until it is removed.
 
-use crate::error::{Result, io, parameter};
+use crate::error::{Error, Result, io, parameter};
 pub use gantry_linux::userns::Shift;
 use gantry_linux::userns::{stacked, subordinate};
+use std::collections::BTreeSet;
 
 /// The ids of one container.
 const BLOCK: u32 = 1 << 16;
@@ -48,7 +49,7 @@ pub const GROUPS: (&str, &str) = ("/etc/group", "/etc/subgid");
 /// The ids for `userns-remap`: `default`, `user` or `user:group`.
 pub fn remap(setting: &str) -> Result<Shift> {
     if setting == "default" {
-        return remap(DOCKERS).or_else(|_| block(first_free(&given()?, &[])));
+        return remap(DOCKERS).or_else(|_| spare(&given()?).next().map(block).ok_or_else(none_left));
     }
     let (user, group) = setting.split_once(':').unzip();
     let groups = group.map_or((USERS.0, GROUPS.1), |_| GROUPS);
@@ -56,12 +57,22 @@ pub fn remap(setting: &str) -> Result<Shift> {
     Ok(Shift { uids, gids: stacked(ranges_of(group.unwrap_or(setting), groups)?) })
 }
 
-/// A block that no account has, and that begins with none of these ids. It is never that of `default`, because that setting
-/// may come while the container runs.
-pub(crate) fn unused(taken: &[u32]) -> Result<Shift> {
+/// The first id of a block that no account has, and that is none of these. It is never that of `default`, because that setting
+/// may come later. The search begins at a place that follows from the container's id, so a removed one's block is not the next.
+pub(crate) fn unused(container: &str, taken: &BTreeSet<u32>) -> Result<u32> {
     let given = given()?;
-    let taken: Vec<u32> = taken.iter().copied().chain(first_free(&given, &[])).collect();
-    block(first_free(&given, &taken))
+    let free: Vec<u32> = spare(&given).skip(1).filter(|first| !taken.contains(first)).collect();
+    let drawn = container.get(..7).and_then(|digits| usize::from_str_radix(digits, 16).ok()).unwrap_or(0);
+    drawn.checked_rem(free.len()).map(|place| free[place]).ok_or_else(none_left)
+}
+
+/// The block that begins with this id.
+pub(crate) fn block(first: u32) -> Shift {
+    Shift { uids: vec![(0, first, BLOCK)], gids: vec![(0, first, BLOCK)] }
+}
+
+fn none_left() -> Error {
+    parameter("find ids for a user namespace: all spare ones are in use")
 }
 
 /// The ranges of all accounts.
@@ -69,15 +80,11 @@ fn given() -> Result<Vec<(u32, u32)>> {
     Ok(subordinate(&[read(USERS.1)?, read(GROUPS.1)?].join("\n"), |_| true))
 }
 
-fn block(first: Option<u32>) -> Result<Shift> {
-    let first = first.ok_or_else(|| parameter("find ids for a user namespace: all spare ones are in use"))?;
-    Ok(Shift { uids: vec![(0, first, BLOCK)], gids: vec![(0, first, BLOCK)] })
-}
-
-fn first_free(given: &[(u32, u32)], taken: &[u32]) -> Option<u32> {
+/// The first ids of the blocks that no account has.
+fn spare(given: &[(u32, u32)]) -> impl Iterator<Item = u32> {
     let is_given =
         |block: u32| given.iter().any(|(first, count)| *first < block + BLOCK && block < first + count);
-    SPARE.step_by(BLOCK as usize).find(|block| !taken.contains(block) && !is_given(*block))
+    SPARE.step_by(BLOCK as usize).filter(move |block| !is_given(*block))
 }
 
 #[cfg(test)]
@@ -87,8 +94,12 @@ mod tests {
     #[test]
     fn a_block_shares_no_id_with_an_account_or_a_container() {
         let block = |number: u32| SPARE.start + number * BLOCK;
-        assert_eq!(first_free(&[(100_000, BLOCK)], &[]), Some(block(0)));
-        assert_eq!(first_free(&[(block(2) - 1, 2)], &[block(0)]), Some(block(3)));
-        assert_eq!(first_free(&[(1, u32::MAX - 1)], &[]), None);
+        assert_eq!(spare(&[(100_000, BLOCK)]).next(), Some(block(0)));
+        assert_eq!(spare(&[(block(2) - 1, 2)]).nth(1), Some(block(3)));
+        assert_eq!(spare(&[(1, u32::MAX - 1)]).next(), None);
+        let mut taken: BTreeSet<u32> = spare(&given().unwrap()).skip(1).collect();
+        assert!(unused("0123abc", &taken).is_err(), "the first block is for userns-remap");
+        let last = taken.pop_last().unwrap();
+        assert_eq!(unused("0123abc", &taken).unwrap(), last);
     }
 }

@@ -65,6 +65,9 @@ pub(crate) struct Record {
     pub addresses: BTreeMap<String, Vec<IpAddr>>,
     #[serde(default, skip_serializing_if = "Confinement::is_none")]
     pub confinement: Confinement,
+    /// What its root is on the host, if it has ids of its own. They are chosen at its first start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub private_root: Option<u32>,
 }
 
 impl Record {
@@ -92,6 +95,7 @@ impl Record {
             files: Vec::new(),
             addresses: BTreeMap::new(),
             confinement: Confinement::default(),
+            private_root: None,
         }
     }
 

@@ -17,6 +17,11 @@ fn device<'d>(resource: &GenericResource, devices: &'d [DeviceView]) -> Option<&
     fitting.next().filter(|_| fitting.next().is_none())
 }
 
+/// Whether a name must stand for a device, even while no file describes one: a whole name, or a serial number of NVIDIA's.
+fn is_of_device(name: &str) -> bool {
+    DeviceRequest::is_name(name) || name.starts_with("GPU-") || name.starts_with("MIG-")
+}
+
 /// `vendor.com/class`.
 fn kind(device: &DeviceView) -> &str {
     device.names[0].split('=').next().unwrap_or_default()
@@ -27,7 +32,7 @@ fn kind(device: &DeviceView) -> &str {
 pub fn offers(configured: &[GenericResource], devices: &[DeviceView]) -> Vec<GenericResource> {
     let is_usable = |one: &&GenericResource| match device(one, devices) {
         Some(device) => device.is_free,
-        None => !one.name().is_some_and(DeviceRequest::is_name),
+        None => !one.name().is_some_and(is_of_device),
     };
     let own = devices.iter().filter(|view| view.is_free).filter_map(|view| {
         let (_, class) = kind(view).split_once('/')?;
@@ -43,7 +48,10 @@ pub fn offers(configured: &[GenericResource], devices: &[DeviceView]) -> Vec<Gen
 pub fn devices(share: &[GenericResource], devices: &[DeviceView]) -> Vec<String> {
     let name = |one: &GenericResource| match one.name() {
         Some(whole) if DeviceRequest::is_name(whole) => Some(whole.to_owned()),
-        _ => device(one, devices).map(|device| device.names[0].clone()),
+        short => device(one, devices)
+            .map(|device| device.names[0].as_str())
+            .or(short.filter(|name| is_of_device(name)))
+            .map(str::to_owned),
     };
     share.iter().filter_map(name).collect()
 }
@@ -79,10 +87,11 @@ mod tests {
             [view(&["n.com/gpu=GPU-1a-2b", "n.com/gpu=0"], true), view(&["n.com/gpu=GPU-3c-4d"], false)];
         let offered = |texts: &[&str]| offers(&resources(texts), &host);
         assert_eq!(offered(&["seat=2"]), resources(&["seat=2", "gpu=n.com/gpu=GPU-1a-2b"]));
-        assert_eq!(offered(&["N=GPU-1a", "N=GPU-3c", "N=n.com/gpu=7"]), resources(&["N=GPU-1a"]));
+        assert_eq!(offered(&["N=GPU-1a", "N=GPU-3c", "N=n.com/gpu=7", "N=GPU-99"]), resources(&["N=GPU-1a"]));
         assert_eq!(offered(&["gpu=4"]), resources(&["gpu=4"]));
         let share = resources(&["N=GPU-1a", "N=GPU", "seat=2"]);
         assert_eq!(devices(&share, &host), ["n.com/gpu=GPU-1a-2b"]);
+        assert_eq!(devices(&share, &[]), ["GPU-1a"], "the start fails");
         assert_eq!(environment(&share), ["DOCKER_RESOURCE_N=GPU-1a,GPU", "DOCKER_RESOURCE_SEAT=2"]);
     }
 }

@@ -61,9 +61,11 @@ struct Hook {
 }
 
 impl Edits {
-    /// The paths of its nodes on the host.
+    /// The paths of its nodes on the host. Links are followed, because two files may reach one node in different ways.
     pub fn nodes(&self) -> BTreeSet<String> {
-        self.device_nodes.iter().map(|node| node.source().to_owned()).collect()
+        let real =
+            |node: &Node| std::fs::canonicalize(node.source()).unwrap_or_else(|_| node.source().into());
+        self.device_nodes.iter().map(|node| real(node).to_string_lossy().into_owned()).collect()
     }
 
     /// A node that the host does not have.

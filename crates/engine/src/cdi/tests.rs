@@ -59,6 +59,18 @@ fn later_folders_go_first_and_broken_files_are_named() {
     assert!(Devices::read(&folders[..1]).names().is_empty(), "two files of a folder describe it");
 }
 
+#[test]
+fn a_device_that_two_files_describe_in_different_ways_counts_once() {
+    let file = |kind: &str, nodes: &str| {
+        format!("{{kind: {kind}, devices: [{{name: a, containerEdits: {{deviceNodes: [{nodes}]}}}}]}}")
+    };
+    let one = file("a.org/gpu", "{path: /dev/zero}, {path: /dev/full}");
+    let other = file("b.org/gpu", "{path: /proc/self/root/dev/zero}");
+    let (_folder, folders) = folders(&[("etc/a.yaml", &one), ("etc/b.yaml", &other)]);
+    let views = Devices::read(&folders).views(&[]);
+    assert_eq!(views.iter().map(|view| view.names.len()).collect::<Vec<_>>(), [2]);
+}
+
 fn give(devices: &Devices, requests: &[DeviceRequest], spec: &mut oci::Spec) {
     let names: Vec<String> = devices.choose(requests, &[]).unwrap().into_iter().map(|one| one.name).collect();
     devices.give(&names, spec).unwrap();

@@ -35,7 +35,8 @@ impl Containers {
     fn place(&self, container: &Container, path: &str, access: Access) -> Result<Place> {
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
         let is_usual = container.record().spec.users == UserNamespace::Usual;
-        let remap = self.context.config.remap.as_ref().filter(|_| is_usual);
+        let private = container.record().private_root.map(crate::ids::block);
+        let remap = self.context.config.remap.as_ref().filter(|_| is_usual).or(private.as_ref());
         rootfs::place(container, &path, access, remap, |name| self.volumes.visit(name))
     }
 

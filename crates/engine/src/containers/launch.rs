@@ -85,14 +85,15 @@ impl Containers {
     }
 
     async fn begin(&self, container: &Arc<Container>) -> Result<(Namespaces, Spawned)> {
-        let is_shifted = self.is_shifted(&container.record().spec);
-        if !is_shifted {
+        let spec = container.record().spec.clone();
+        if !self.is_shifted(&spec) {
             let (network, spawned) =
                 tokio::join!(self.begin_network(container, None), self.begin_monitor(container));
             return Ok((Namespaces { network: network?, users: None }, spawned?));
         }
         // The ids are claimed in the monitor's folder.
         let spawned = self.begin_monitor(container).await?;
+        self.choose_ids(container).await?;
         let (this, record) = (self.clone(), container.record().clone());
         let users = blocking("making a user namespace", move || this.begin_users(&record)).await?;
         let network = self.begin_network(container, Some(users.path())).await?;

@@ -39,9 +39,10 @@ impl Containers {
         known.extend(records.iter().map(|r| r.id.to_string()));
         self.sweep(&known).await?;
         self.processes.forwarders.resume(|id| known.contains(id));
+        // A container may run although its record can't be read.
+        known.iter().for_each(|id| self.context.claims.resume(id, &self.context.run_folder(id)));
         for record in records {
             self.volumes.hold(record.id.as_str(), &record.mounts);
-            self.context.claims.resume(record.id.as_str(), &self.context.run_folder(record.id.as_str()));
             self.directory.insert(Arc::new(Container::new(record)));
         }
         let mut to_start = Vec::new();

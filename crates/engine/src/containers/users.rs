@@ -5,6 +5,7 @@
 
 use super::Containers;
 use crate::config::RuntimeKind;
+use crate::container::Container;
 use crate::error::{Error, Result, io, parameter};
 use crate::ids::{self, Shift};
 use crate::record::Record;
@@ -15,6 +16,7 @@ use gantry_model::container::{
     ContainerMount, IpcMode, MountSource, NetworkMode, PidMode, Spec, UserNamespace,
 };
 use gantry_runtime::oci;
+use std::collections::BTreeSet;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -45,13 +47,45 @@ fn companion(spec: &Spec) -> Option<&str> {
 }
 
 impl Containers {
-    /// Whether a container gets a user namespace.
+    /// Whether a container gets a user namespace. The caller must hold no record's lock.
     pub(super) fn is_shifted(&self, spec: &Spec) -> bool {
         match spec.users {
-            UserNamespace::Usual => self.context.config.remap.is_some(),
+            UserNamespace::Usual => {
+                self.context.config.remap.is_some()
+                    || companion(spec).is_some_and(|other| self.has_own_users(other))
+            }
             UserNamespace::Host => false,
             UserNamespace::Private => true,
         }
+    }
+
+    /// The host's root must not get into the namespaces of such a container, unless the user asks for that.
+    fn has_own_users(&self, reference: &str) -> bool {
+        let Ok(other) = self.directory.find(reference) else { return false };
+        let is_private = other.record().spec.users == UserNamespace::Private;
+        is_private || self.context.claims.root_of(other.id.as_str()).is_some()
+    }
+
+    /// Gives ids to a container that wants its own, and has none yet. The record has them before any file can.
+    pub(super) async fn choose_ids(&self, container: &Container) -> Result<()> {
+        let record = container.record().clone();
+        if record.spec.users != UserNamespace::Private
+            || companion(&record.spec).is_some()
+            || record.private_root.is_some()
+        {
+            return Ok(());
+        }
+        let all = self.directory.all();
+        let (id, name) = (record.id.as_str(), record.name.as_str());
+        let mut taken: BTreeSet<u32> = all.iter().filter_map(|other| other.record().private_root).collect();
+        // The claims know what others have chosen since.
+        let root = self.context.claims.add((id, name), &self.context.run_folder(id), |own, others| {
+            taken.extend(others.iter().filter_map(|other| other.root));
+            Ok(*own.root.insert(ids::unused(id, &taken)?))
+        })?;
+        container.record().private_root = Some(root);
+        // A process without a name has no record on the disk.
+        if name.is_empty() { Ok(()) } else { self.directory.save(container).await }
     }
 
     /// Refuses what a user namespace can't have.
@@ -86,17 +120,18 @@ impl Containers {
         }
         let joined = companion(&record.spec).map(|other| self.users_of(other)).transpose()?;
         let (id, remap) = (record.id.as_str(), self.context.config.remap.as_ref());
-        let root = |shift: &Shift| shift.outside((0, 0)).map(|(uid, _)| uid);
-        let shift =
-            self.context.claims.add((id, &record.name), &self.context.run_folder(id), |own, others| {
-                let taken: Vec<u32> =
-                    others.iter().filter_map(|other| other.root).chain(remap.and_then(root)).collect();
-                let usual = remap.filter(|_| record.spec.users == UserNamespace::Usual);
-                let given = joined.as_ref().map(|users| &users.shift).or(usual);
-                let shift = given.cloned().map_or_else(|| ids::unused(&taken), Ok)?;
-                own.root = root(&shift);
-                Ok(shift)
-            })?;
+        let given = joined.as_ref().map(|users| users.shift.clone()).or(record.private_root.map(ids::block));
+        // Only a companion that has changed since leaves none.
+        let shift = given
+            .or_else(|| remap.cloned())
+            .ok_or_else(|| parameter("find ids for a user namespace: there are none"))?;
+        if record.spec.users == UserNamespace::Private && Some(&shift) == remap {
+            return Err(parameter("--userns private can't join a container that has the ids of all others"));
+        }
+        self.context.claims.add((id, &record.name), &self.context.run_folder(id), |own, _| {
+            own.root = shift.outside((0, 0)).map(|(uid, _)| uid);
+            Ok(())
+        })?;
         make_bind_sources(record, &shift)?;
         let namespace = match joined {
             Some(users) => users.namespace,
