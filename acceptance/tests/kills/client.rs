@@ -99,6 +99,9 @@ impl Client {
         let name = self.name("c", 3);
         match self.containers.get(&name).cloned() {
             Some(known) if known.fact == Fact::There => self.use_container(&name, &known),
+            // It may still be there: one with auto-remove that was stopped before it ever ran, for example. A new one would
+            // be refused, and the client would take the old one for it, with the wrong volume.
+            Some(known) if known.fact == Fact::Unsure => self.remove(&name, &[204, 404]),
             _ => self.run(&name),
         }
     }
@@ -171,13 +174,16 @@ impl Client {
             6 => self.commit(name),
             7 => self.join(name, "connect"),
             8 => self.join(name, "disconnect"),
-            _ => {
-                self.set_container(name, Fact::Unsure);
-                let gone = self.ask("DELETE", &format!("/containers/{name}?force=1&v=1"), "", b"")?;
-                self.set_container(name, if gone.status == 204 { Fact::Gone } else { Fact::Unsure });
-                Ok(())
-            }
+            _ => self.remove(name, &[204]),
         }
+    }
+
+    /// `gone` are the answers after which the container must not come back.
+    fn remove(&mut self, name: &str, gone: &[u16]) -> Act {
+        self.set_container(name, Fact::Unsure);
+        let reply = self.ask("DELETE", &format!("/containers/{name}?force=1&v=1"), "", b"")?;
+        self.set_container(name, if gone.contains(&reply.status) { Fact::Gone } else { Fact::Unsure });
+        Ok(())
     }
 
     fn set_container(&mut self, name: &str, fact: Fact) {
