@@ -96,7 +96,8 @@ fn limits((): &()) {
     let told = doctor(&stranger);
     assert!(told.code == 1 && told.out.contains("/etc/subuid has none for tenant"), "{told:?}");
 
-    let mut machine = Machine::new(Owner::User, "");
+    let mut machine = Machine::up(Owner::User, "");
+    machine.stop("TERM");
     machine.write("user/.config/gantry/daemon.json", r#"{"log-driver": "local"}"#);
     machine.start();
     let (docker, told) = (&machine.docker, doctor(&machine));

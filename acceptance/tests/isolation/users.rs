@@ -51,12 +51,10 @@ fn remapped((): &()) {
         "the ids of all others",
     );
     refuses(&docker, "run --rm --user 100000 sample:1 true", "has only the ids 0 to 65535");
-    let file = machine.write("app/Dockerfile", "FROM sample:1\nRUN true\n");
-    refuses(
-        &machine.cli(),
-        &format!("build --network host {}", file.trim_end_matches("Dockerfile")),
-        "build without it",
-    );
+    machine.write("app/Dockerfile", "FROM sample:1\nRUN true\n");
+    let built = machine
+        .try_sh(&format!("bin/gantry -H unix://{} build --network host app", docker.socket().display()));
+    assert!(built.code != 0 && built.err.contains("build without it"), "{built:?}");
     machine.stop("KILL");
     machine.start();
     assert_eq!(machine.exec("web", "awk '{print $2}' /proc/self/uid_map"), "200000");
@@ -156,7 +154,7 @@ fn private((): &()) {
     docker.ok("start one");
     assert_eq!(machine.exec("one", "cat /own/file"), "mine");
     docker.ok("run -d --name plain sample:1");
-    docker.ok("run -d --name beside --network container:one sample:1");
+    docker.ok("run -d --name beside --network container:one sample:1 sleep 1000");
     assert_eq!(["one", "beside", "plain"].map(root), [first.as_str(), first.as_str(), "0"]);
     assert_eq!(machine.exec("two", "cat /data/file"), "1");
     refuses(

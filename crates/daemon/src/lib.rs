@@ -19,6 +19,7 @@
 //! | [`panel`] | pages for browsers, and who may see them | clients |
 //! | `front` | what the router of this node has to know | orders of the managers |
 //! | [`builds`] | images from Dockerfiles | clients |
+//! | `signatures` | shows the signature policy, and tells what it has refused | pulls |
 //! | `routes` | one file for each resource of the API | requests |
 //! | [`daemon`] | all parts, as handlers see them | |
 

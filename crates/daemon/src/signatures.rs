@@ -19,10 +19,10 @@ pub fn tell_refusals(engine: Engine) -> mpsc::Sender<Refusal> {
     sender
 }
 
-/// The policy among the security options of `/info`. Clients split them at commas.
+/// The policy among the security options of `/info`. Clients split them at commas, and show only a `profile`.
 pub fn option(reach: &Reach) -> Option<String> {
     let path = reach.signature_policy.as_ref()?.to_string_lossy().replace(',', "%2C");
-    Some(format!("name=signatures,policy={path}"))
+    Some(format!("name=signatures,profile={path}"))
 }
 
 /// Why nothing can be pulled.

@@ -90,10 +90,6 @@ impl Containers {
 
     /// Refuses what a user namespace can't have.
     pub(super) fn check_users(&self, spec: &Spec) -> Result<()> {
-        self.check_users_or(spec, "use --userns=host")
-    }
-
-    fn check_users_or(&self, spec: &Spec, remedy: &str) -> Result<()> {
         let runtime = self.context.config.runtimes.get(&spec.runtime);
         let wish = match () {
             () if !self.is_shifted(spec) => return Ok(()),
@@ -106,18 +102,14 @@ impl Containers {
             }
             () => return Ok(()),
         };
-        Err(parameter(format!("{wish} is incompatible with user namespaces: {remedy}")))
+        Err(parameter(format!(
+            "{wish} is incompatible with user namespaces: use --userns=host, or build without it"
+        )))
     }
 
     /// Makes the user namespace of a run, or opens that of its companion. Blocks.
     pub(super) fn begin_users(&self, record: &Record) -> Result<Users> {
-        // A process without a name is a builder's step, which has no such flag.
-        match record.name.is_empty() {
-            true => {
-                self.check_users_or(&record.spec, "build without it, or on a daemon without userns-remap")?
-            }
-            false => self.check_users(&record.spec)?,
-        }
+        self.check_users(&record.spec)?;
         let joined = companion(&record.spec).map(|other| self.users_of(other)).transpose()?;
         let (id, remap) = (record.id.as_str(), self.context.config.remap.as_ref());
         let given = joined.as_ref().map(|users| users.shift.clone()).or(record.private_root.map(ids::block));
