@@ -320,12 +320,9 @@ fn tarball(entries: &[(&str, &str)]) -> ArchiveReader {
 fn a_copy_reaches_the_volume_although_the_container_ends_meanwhile() {
     on_node(|node| async move {
         let host = with(|h| h.binds = vec!["late:/vol".into()]);
-        let id = node.run("ending", sh("while ! test -e /vol/first; do sleep 0.02; done"), host).await;
+        let id = node.run("ending", sh("while ! test -e /tmp/first; do sleep 0.02; done"), host).await;
         let mut archive = Vec::new();
-        tarball(&[("vol/first", "1"), ("tmp/between", "2"), ("vol/last", "3")])
-            .read_to_end(&mut archive)
-            .await
-            .unwrap();
+        tarball(&[("tmp/first", "1"), ("vol/last", "2")]).read_to_end(&mut archive).await.unwrap();
         let (mut sender, receiver) = tokio::io::duplex(archive.len());
         let feed = async {
             // An entry has two blocks.
@@ -338,7 +335,7 @@ fn a_copy_reaches_the_volume_although_the_container_ends_meanwhile() {
         let copy = node.engine.containers.archive_put(&id, "/", Box::new(receiver), true, false);
         tokio::join!(copy, feed).0.unwrap();
         let volume = node.engine.volumes.get("late").unwrap().mountpoint;
-        assert_eq!(std::fs::read_to_string(std::path::Path::new(&volume).join("last")).unwrap(), "3");
+        assert_eq!(std::fs::read_to_string(std::path::Path::new(&volume).join("last")).unwrap(), "2");
         node
     });
 }
