@@ -44,9 +44,26 @@ fn remapped((): &()) {
     for flag in ["--privileged", "--network host", "--pid host"] {
         refuses(&docker, &format!("run --rm {flag} sample:1 true"), "incompatible with user namespaces");
     }
+    shares_ipc(&machine);
+    refuses(
+        &machine.cli(),
+        "run --rm --userns private --pid container:web sample:1 true",
+        "the ids of all others",
+    );
+    refuses(&docker, "run --rm --user 100000 sample:1 true", "has only the ids 0 to 65535");
+    machine.write("app/Dockerfile", "FROM sample:1\nRUN true\n");
+    let built = machine
+        .try_sh(&format!("bin/gantry -H unix://{} build --network host app", docker.socket().display()));
+    assert!(built.code != 0 && built.err.contains("build without it"), "{built:?}");
     machine.stop("KILL");
     machine.start();
     assert_eq!(machine.exec("web", "awk '{print $2}' /proc/self/uid_map"), "200000");
+}
+
+/// `--ipc host` works, although the container may not mount the host's queues.
+pub fn shares_ipc(machine: &Machine) {
+    let show = "readlink /proc/self/ns/ipc";
+    assert_eq!(machine.run("--ipc host", show), machine.sh(show));
 }
 
 fn remapped_owners((): &()) {
@@ -125,13 +142,20 @@ fn private((): &()) {
     let mut machine = Machine::up(Owner::Root, "");
     let (docker, cli) = (machine.docker.clone(), machine.cli());
     let root = |name: &str| docker.ok_args(&["exec", name, "awk", "{print $2}", "/proc/self/uid_map"]);
-    cli.ok("run -d --name one --userns private -v data:/data sample:1");
-    machine.exec("one", "echo 1 > /data/file; chmod 600 /data/file");
+    let own = format!("-v {}:/own", machine.path("own").display());
+    cli.ok(&format!("run -d --name one --userns private -v data:/data {own} sample:1"));
+    machine.exec("one", "umask 077; echo 1 > /data/file; echo mine > /own/file");
+    let first = root("one");
+    docker.ok("stop one");
     machine.stop("KILL");
     machine.start();
-    cli.ok("run -d --name two --userns auto -v data:/data sample:1");
+    cli.ok(&format!("run -d --name two --userns auto -v data:/data {own} sample:1"));
+    refuses(&docker, "exec two cat /own/file", "Permission denied");
+    docker.ok("start one");
+    assert_eq!(machine.exec("one", "cat /own/file"), "mine");
     docker.ok("run -d --name plain sample:1");
-    assert_eq!(["one", "two", "plain"].map(root), ["1879048192", "1879113728", "0"]);
+    docker.ok("run -d --name beside --network container:one sample:1 sleep 1000");
+    assert_eq!(["one", "beside", "plain"].map(root), [first.as_str(), first.as_str(), "0"]);
     assert_eq!(machine.exec("two", "cat /data/file"), "1");
     refuses(
         &cli,

@@ -2,9 +2,9 @@
 
 mod desk;
 
-use acceptance::nodes::Nodes;
+use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::Case;
-use acceptance::wait;
+use acceptance::{plugin, wait};
 use desk::Desk;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -13,6 +13,7 @@ pub const CASES: &[Case<Nodes>] = &[
     ("signatures_of_cosign_count_for_their_own_image_and_signer", signatures_of_cosign),
     ("signatures_of_notation_count_until_they_expire", signatures_of_notation),
     ("no_way_to_pull_fetches_a_layer_without_signatures", no_way_to_pull_without_signatures),
+    ("signatures_are_needed_of_plugins_caches_applications_and_mirrors_too", plugins_caches_and_mirrors),
 ];
 
 const OLD: &str = "--new-bundle-format=false";
@@ -45,8 +46,14 @@ fn signatures_of_cosign(_: &Nodes) {
     desk.is_refused(&tagged, "its certificate is that of");
     desk.needs(json!([{"authority": "bert.crt"}]));
     desk.is_refused(&tagged, "its certificate is not trusted");
+    let both =
+        [json!({"authority": "root.crt", "identity": "anna@example.test"}), json!({"key": "anna.pub"})];
+    desk.policy(json!([{"images": "*", "needs": "all", "signers": both}]));
+    desk.is_refused(&tagged, "fits anna.pub, but its key counts for another signer");
 
     desk.needs(json!([{"key": "anna.pub"}]));
+    desk.nodes.docker(1).ok(&format!("pull --all-tags {}", desk.name("tagged")));
+    assert!(desk.verify(&format!("--format json {tagged}")).contains(r#""Signer":"anna.pub""#));
     let other = desk.push_other("tagged");
     let place = |tag: &str| format!("tagged/manifests/{}.sig", desk.digest("tagged", tag).replace(':', "-"));
     desk.put(&place("other"), &desk.get(&place("1")));
@@ -109,7 +116,8 @@ fn signatures_of_notation(_: &Nodes) {
     }
 }
 
-fn no_way_to_pull_without_signatures(_: &Nodes) {
+fn no_way_to_pull_without_signatures(plain: &Nodes) {
+    assert!(plain.cli(1).fails("image verify app").err.contains("has no signature policy"));
     let desk = Desk::new();
     let (docker, pushed, (old, asked)) = (desk.nodes.docker(1), desk.push("team/app"), desk.old_registry());
     let image = format!("{old}/team/app:1");
@@ -134,6 +142,8 @@ fn no_way_to_pull_without_signatures(_: &Nodes) {
         wait::that(errors.contains(&told), errors)
     });
     docker.ok("service rm app");
+    assert!(docker.ok("events --since 1h --until 0s -f event=refuse").contains(&told));
+    assert!(docker.ok("info").contains("policy.json"));
     let asked: Vec<String> = asked.try_iter().collect();
     assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");
     desk.is_refused(&pushed, "the rule for * accepts no image");
@@ -143,9 +153,67 @@ fn no_way_to_pull_without_signatures(_: &Nodes) {
     assert_eq!(docker.ok(&format!("run --rm {image} echo signed")), "signed");
     desk.write("policy.json", "{");
     assert!(docker.fails(&format!("pull {image}")).err.contains("read the signature policy"));
+    assert!(docker.try_run(["info"]).err.contains("No image can be pulled"));
     desk.policy(json!([free]));
     docker.ok(&format!("pull {pushed}"));
     assert!(
         desk.nodes.cli(1).fails(&format!("image verify {pushed}")).err.contains("no rule needs a signature")
     );
+}
+
+fn plugins_caches_and_mirrors(_: &Nodes) {
+    // A proxy that is not there keeps the node from Docker Hub.
+    let desk = Desk::with_flags(&[
+        "--registry-mirror=http://127.0.0.1:5001",
+        "--https-proxy=http://127.0.0.1:9",
+        "--no-proxy=10.0.0.0/8",
+    ]);
+    let (docker, (mirror, asked)) = (desk.nodes.docker(1), desk.old_registry());
+    let (app, shelf, cache) = (desk.push("library/app"), desk.name("shelf:1"), desk.name("cache:1"));
+    docker.ok(&format!("plugin create {shelf} {}", plugin::write(&desk.path("shelf"), &plugin::volumes())));
+    docker.ok(&format!("plugin push {shelf}"));
+    docker.ok(&format!("plugin rm {shelf}"));
+    std::fs::create_dir(desk.path("project")).expect("a folder");
+    desk.write("project/Dockerfile", &format!("FROM {IMAGE}\nRUN cat /proc/sys/kernel/random/uuid >/made\n"));
+    let build = |flags: &str| {
+        desk.nodes.cli(1).ok("builder prune --all --force");
+        desk.nodes.cli(1).ok(&format!("build -t {cache} {flags} {}", desk.path("project").display()));
+        let made = docker.ok(&format!("run --rm {cache} cat /made"));
+        docker.ok(&format!("rmi {cache}"));
+        made
+    };
+    let pushed = build("--push --cache-to type=inline");
+    let (stack, text) =
+        (desk.name("stack:1"), format!("{{name: shop, services: {{web: {{image: '{app}'}}}}}}"));
+    desk.write("project/compose.yaml", &text);
+    desk.nodes
+        .cli(1)
+        .ok(&format!("compose -f {} publish -y {stack}", desk.path("project/compose.yaml").display()));
+    let show = format!("compose -f oci://{stack} config");
+
+    // The rule for the mirror's own name does not count for what it serves in Docker Hub's name.
+    let free = json!({"images": format!("{mirror}/*"), "needs": "nothing"});
+    desk.policy(json!([free, {"images": "*", "signers": [{"key": "anna.pub"}]}]));
+    let install = format!("plugin install --grant-all-permissions --disable {shelf}");
+    assert!(docker.fails(&install).err.contains("needs a signature by anna.pub"));
+    assert_eq!(docker.ok("plugin ls -q"), "");
+    assert_ne!(build(&format!("--cache-from {cache}")), pushed);
+    assert!(desk.nodes.cli(1).fails(&show).err.contains("needs a signature by anna.pub"));
+    let disguised = format!(
+        "create {}@{}",
+        desk.name("other"),
+        docker.ok(&format!("image inspect -f {{{{.Id}}}} {IMAGE}"))
+    );
+    docker.fails(&disguised);
+    docker.fails("pull app:1");
+    let asked: Vec<String> = asked.try_iter().collect();
+    assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");
+
+    for image in [&app, &shelf, &cache, &stack] {
+        desk.notation(&format!("sign --insecure-registry --key anna {image}"));
+    }
+    docker.ok(&install);
+    assert!(desk.nodes.cli(1).ok(&show).contains(&app));
+    assert_eq!(build(&format!("--cache-from {cache}")), pushed);
+    docker.ok("pull app:1");
 }

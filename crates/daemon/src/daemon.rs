@@ -169,6 +169,8 @@ impl Daemon {
             self.settings.isolation.link_rate.is_none() || self.networks.promisable_rate().is_some(),
             "--network-rate has no effect: the daemon's log says why",
         );
+        crate::signatures::warning(&self.settings.reach).iter().for_each(|text| need(false, text));
+        self.engine.warnings().iter().for_each(|text| need(false, text));
         collection::warning(self).iter().for_each(|text| need(false, text));
         self.settings.warnings.iter().for_each(|text| need(false, text));
         warnings

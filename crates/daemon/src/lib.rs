@@ -20,6 +20,7 @@
 //! | `front` | what the router of this node has to know | orders of the managers |
 //! | [`faults`] | faults on purpose: the leader's part, and each node's | clocks, the store, the leader |
 //! | [`builds`] | images from Dockerfiles | clients |
+//! | `signatures` | shows the signature policy, and tells what it has refused | pulls |
 //! | `routes` | one file for each resource of the API | requests |
 //! | [`daemon`] | all parts, as handlers see them | |
 
@@ -48,6 +49,7 @@ pub mod rootless;
 pub mod routes;
 pub mod server;
 pub mod settings;
+mod signatures;
 pub mod start;
 pub mod systemd;
 pub mod telemetry;
@@ -80,7 +82,7 @@ pub fn router(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 
 /// `gantry daemon ARGS…`: runs until it is told to end. Exit code 2 for wrong flags, 1 for anything else.
 pub fn main(args: &[String]) -> ExitCode {
-    let settings = match settings::read(args) {
+    let settings = match settings::of_command_line(args) {
         Ok(Invocation::Help) => {
             print!("{}", settings::USAGE);
             return ExitCode::SUCCESS;

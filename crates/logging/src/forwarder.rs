@@ -12,8 +12,10 @@ use crate::line::{Batch, Format, Line, Piece, Stream, unique_id};
 use crate::origin::Origin;
 use crate::queue::{self, Reader};
 use crate::route::Connection;
+use crate::stalls::Stalls;
 use gantry_model::error::chain;
 use gantry_plugin::Plugins;
+use gantry_runtime::monitor::LONGEST_LINE;
 use gantry_runtime::monitor::queue::{Header, Kind};
 use jiff::Timestamp;
 use std::path::PathBuf;
@@ -47,12 +49,23 @@ pub(crate) struct Node {
     pub plugins: Plugins,
     pub listener: Listener,
     pub closing: CancellationToken,
+    pub stalls: Stalls,
 }
 
 /// What the engine has last said about a container.
 pub(crate) struct Subject {
     pub origin: Arc<Origin>,
-    pub runs: bool,
+    /// `None` while it runs.
+    pub ended: Option<Ended>,
+}
+
+/// The queue of a container that has ended.
+#[derive(Clone, Copy)]
+pub(crate) struct Ended {
+    /// When its lines are given up.
+    pub deadline: Instant,
+    /// What it took on the disk at the end.
+    pub bytes: u64,
 }
 
 /// See the module's text.
@@ -136,6 +149,7 @@ impl Forwarder {
         // On a full disk the lines must go on, because that makes room. The next daemon would send some of them again.
         let _ = self.reader.commit();
         if self.failing_since.take().is_some() {
+            self.node.stalls.end(&self.origin);
             self.report(Report::Resumed);
         }
         if runs && batch.bytes.len() < BATCH {
@@ -152,7 +166,7 @@ impl Forwarder {
             self.origin = Arc::clone(&subject.origin);
             self.driver.format = Plan::of(&self.origin)?.driver.format;
         }
-        Ok(subject.runs)
+        Ok(subject.ended.is_none())
     }
 
     fn next_batch(&mut self) -> Result<Option<Batch>> {
@@ -205,6 +219,7 @@ impl Forwarder {
 
     /// Reports the first of a row of failures, and waits. Returns false if the daemon ends.
     async fn pause_after(&mut self, error: &Error) -> bool {
+        self.node.stalls.note(&self.origin, chain(error));
         if self.failing_since.is_none() {
             self.report(Report::Failed(chain(error)));
         }
@@ -231,6 +246,12 @@ impl Forwarder {
 
     fn report(&self, report: Report) {
         (self.node.listener)(&self.origin, report);
+    }
+}
+
+impl Drop for Forwarder {
+    fn drop(&mut self) {
+        self.node.stalls.end(&self.origin);
     }
 }
 
@@ -262,10 +283,12 @@ fn encode(
 ) {
     let stream = if header.kind == Kind::Stderr { Stream::Stderr } else { Stream::Stdout };
     let (whole, open) = (text.strip_suffix(b"\n"), &mut pieces[usize::from(stream == Stream::Stderr)]);
-    if whole.is_none() || open.is_some() {
+    // A short text without a newline is the end of the output. The next run must not go on with it.
+    let is_last = whole.is_some() || text.len() < LONGEST_LINE;
+    if !is_last || open.is_some() {
         let first = || Piece { id: unique_id(), ordinal: 0, is_last: false, time: time(header) };
         let piece = open.get_or_insert_with(first);
-        (piece.ordinal, piece.is_last) = (piece.ordinal.saturating_add(1), whole.is_some());
+        (piece.ordinal, piece.is_last) = (piece.ordinal.saturating_add(1), is_last);
     }
     let time = open.as_ref().map_or_else(|| time(header), |piece| piece.time);
     format.encode(&Line { stream, time, text: whole.unwrap_or(text), piece: open.as_ref() }, batch);

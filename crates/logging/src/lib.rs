@@ -12,10 +12,12 @@
 //! |---|---|
 //! | `forwarders` | all queues of a node, each with one task |
 //! | `forwarder` | that task: woken by the queue's bell or by the end of a run; reads, sends, moves the cursor |
+//! | `stalls` | the containers whose lines wait, and why |
 //! | `queue` | the reading end of a queue, and its cursor |
 //! | `driver` | the drivers by name, and the options that all of them have |
 //! | `syslog`, `journald`, `fluentd`, `gelf`, `splunk`, `plugin` | the options and the format of each |
-//! | `route`, `link` | how a batch gets to a receiver, and when it counts as delivered |
+//! | `plugin::reading` | the lines that a plug-in gives back, for a container without a cache |
+//! | `route`, `link`, `udp` | how a batch gets to a receiver, and when it counts as delivered |
 //! | `line`, `origin`, `options`, `error` | the nouns |
 
 mod driver;
@@ -33,10 +35,13 @@ mod plugin;
 mod queue;
 mod route;
 mod splunk;
+mod stalls;
 mod syslog;
+mod udp;
 
 pub use driver::{NAMES, check};
 pub use error::Error;
 pub use forwarder::{Listener, Report};
 pub use forwarders::Forwarders;
 pub use origin::Origin;
+pub use plugin::{Entries, Selection, Store, Stored};

@@ -8,7 +8,7 @@ use std::path::Path;
 
 /// The changes to a container's configuration.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Edits {
     env: Vec<String>,
     device_nodes: Vec<Node>,
@@ -21,7 +21,7 @@ pub(super) struct Edits {
 
 /// A device node. What is not given is that of the node on the host.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct Node {
     path: String,
     host_path: String,
@@ -42,7 +42,7 @@ struct Interface {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Mount {
     host_path: String,
     container_path: String,
@@ -61,9 +61,11 @@ struct Hook {
 }
 
 impl Edits {
-    /// The paths of its nodes on the host.
+    /// The paths of its nodes on the host. Links are followed, because two files may reach one node in different ways.
     pub fn nodes(&self) -> BTreeSet<String> {
-        self.device_nodes.iter().map(|node| node.source().to_owned()).collect()
+        let real =
+            |node: &Node| std::fs::canonicalize(node.source()).unwrap_or_else(|_| node.source().into());
+        self.device_nodes.iter().map(|node| real(node).to_string_lossy().into_owned()).collect()
     }
 
     /// A node that the host does not have.

@@ -45,7 +45,7 @@ impl Log {
             let held = self.unfinished[stream].len();
             let room = LONGEST_LINE - held;
             let window = &bytes[..bytes.len().min(room)];
-            let (take, whole) = match window.iter().position(|byte| *byte == b'\n') {
+            let (take, whole) = match memchr::memchr(b'\n', window) {
                 Some(at) => (at + 1, true),
                 None => (window.len(), window.len() == room),
             };
@@ -80,6 +80,11 @@ impl Log {
     /// Lines that could not be written to the file.
     pub fn dropped(&self) -> u64 {
         self.file.as_ref().map_or(0, JsonFile::dropped)
+    }
+
+    /// Dropped lines of which the receiver will not hear.
+    pub fn untold(&self) -> u64 {
+        self.queue.as_ref().map_or(0, Queue::untold)
     }
 
     /// Whether the program has to wait for its receiver.
