@@ -6,7 +6,7 @@
 //! | `import` | a container that another engine has made |
 //! | `reopen` | what a new engine does with the containers of a dead one |
 //! | `transient` | processes on a root file system that do not belong to a container |
-//! | `network`, `addresses`, `links` | their networks |
+//! | `network`, `addresses`, `links`, `berths` | their networks |
 //! | `surroundings`, `image_mounts`, `files`, `places` | what a start prepares around a process |
 //! | `health`, `archive`, `observe` | health checks, copying files, statistics, images |
 //! | `merge`, `mounts`, `endpoints`, `restart`, `image_config`, `ps` | decisions, pure |
@@ -14,6 +14,7 @@
 
 mod addresses;
 mod archive;
+mod berths;
 mod confinement;
 mod control;
 mod create;
@@ -54,6 +55,7 @@ use crate::sandboxes::Sandboxes;
 use crate::view::{ContainerView, NetworkView};
 use crate::volumes::Volumes;
 use addresses::Departed;
+use berths::Berths;
 use exits::Exits;
 use gantry_images::Store;
 use gantry_model::container::{ContainerMount, ContainerStatus, MountSource as Source};
@@ -73,6 +75,7 @@ pub struct Containers {
     processes: Processes,
     exits: Arc<Mutex<Exits>>,
     departed: Arc<Mutex<Departed>>,
+    berths: Arc<Berths>,
 }
 
 impl std::fmt::Debug for Containers {
@@ -104,8 +107,8 @@ impl Containers {
         sandboxes: Sandboxes,
         processes: Processes,
     ) -> Self {
-        let (exits, departed) = (Arc::default(), Arc::default());
-        Self { context, directory, volumes, sandboxes, processes, exits, departed }
+        let (exits, departed, berths) = Default::default();
+        Self { context, directory, volumes, sandboxes, processes, exits, departed, berths }
     }
 
     /// The exits of removed containers.

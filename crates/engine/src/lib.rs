@@ -38,6 +38,7 @@ pub mod filter;
 mod folders;
 pub mod ids;
 mod links;
+mod locks;
 mod log_driver;
 mod monitor;
 mod plugins;

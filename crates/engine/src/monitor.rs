@@ -3,11 +3,14 @@
 use crate::error::{Error, Result, io};
 use crate::request::{Flow, Frame, StdStream};
 use futures_util::future::BoxFuture;
+use gantry_linux::process::with_descriptors;
 use gantry_runtime::monitor::frame::{self, FrameKind, HEADER_LEN, Subscription};
 use gantry_runtime::monitor::report::{CONFIGURED, START_ORDER};
 use gantry_runtime::monitor::{ATTACH_SOCKET, CONFIG_FILE, ExitStatus, MonitorConfig, Report};
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, DuplexStream};
 use tokio::net::UnixStream;
@@ -38,9 +41,29 @@ pub(crate) struct Spawned {
 ///
 /// This works like vfork (without `pre_exec`), so the size of the daemon does not matter.
 pub(crate) fn spawn(executable: &Path, id: &str, dir: &Path) -> Result<Spawned> {
+    spawn_with(executable, id, dir, &[])
+}
+
+/// A listening socket with its name.
+pub(crate) type NamedSocket = (String, Arc<OwnedFd>);
+
+/// The same for a monitor that inherits sockets. If there are any, the daemon has to fork.
+pub(crate) fn spawn_with(
+    executable: &Path,
+    id: &str,
+    dir: &Path,
+    sockets: &[NamedSocket],
+) -> Result<Spawned> {
     let log_path = dir.join(LOG_FILE);
     let log = std::fs::File::create(&log_path).map_err(io("create", &log_path))?;
-    let mut child = tokio::process::Command::new(executable)
+    let mut command = tokio::process::Command::new(executable);
+    if !sockets.is_empty() {
+        let (names, fds): (Vec<_>, Vec<_>) =
+            sockets.iter().map(|(name, fd)| (name.as_str(), fd.as_fd())).unzip();
+        command.env("LISTEN_FDNAMES", names.join(":"));
+        with_descriptors(command.as_std_mut(), &fds).map_err(io("give sockets to monitor", executable))?;
+    }
+    let mut child = command
         .arg0("gantry-runtime")
         .args(["monitor", "--early"])
         .arg(dir)

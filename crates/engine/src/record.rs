@@ -95,6 +95,11 @@ impl Record {
         }
     }
 
+    /// The id of its sandbox, if it has one.
+    pub fn sandbox_id(&self) -> &str {
+        self.spec.berth.as_ref().map_or(self.id.as_str(), |berth| &berth.id)
+    }
+
     /// The host name inside: the requested one, or the short id.
     pub fn hostname(&self) -> String {
         if self.spec.hostname.is_empty() { self.id.short().to_owned() } else { self.spec.hostname.clone() }

@@ -219,6 +219,11 @@ impl Sandboxes {
         .await
     }
 
+    /// Gives a sandbox the names of the next container in it.
+    pub(crate) async fn take_over(&self, spec: SandboxSpec) -> Result<Sandbox> {
+        self.change("taking over a sandbox", move |networks| networks.take_over(spec)).await
+    }
+
     /// Removes a sandbox.
     pub(crate) async fn end(&self, id: &str) -> Result<()> {
         let id = id.to_owned();

@@ -285,6 +285,19 @@ pub fn with_fresh_signals(command: &mut std::process::Command) -> &mut std::proc
     unsafe { command.pre_exec(reset_signals) }
 }
 
+/// Makes a command inherit copies of these descriptors, under the numbers from 3 on.
+pub fn with_descriptors(command: &mut std::process::Command, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+    use std::os::unix::process::CommandExt;
+    // The copies lie above the wanted numbers, so that placing one does not close another.
+    let above = RawFd::try_from(3 + fds.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
+    let copies = fds.iter().map(|fd| rustix::io::fcntl_dupfd_cloexec(fd, above));
+    let copies = copies.collect::<Result<Vec<OwnedFd>, _>>()?;
+    let place = move || (3..).zip(&copies).try_for_each(|(number, fd)| place_fd(fd.as_fd(), number));
+    // SAFETY: between fork and exec only dup2(2) is called, which is async-signal-safe.
+    unsafe { command.pre_exec(place) };
+    Ok(())
+}
+
 /// Sends a signal by pidfd. Any number that the kernel knows is allowed.
 pub fn signal(pidfd: BorrowedFd<'_>, signal: i32) -> io::Result<()> {
     // SAFETY: pidfd_send_signal takes a descriptor, a number and an optional pointer that is null here.

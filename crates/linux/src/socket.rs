@@ -1,7 +1,29 @@
-//! Facts about a connection that the kernel knows but no library asks for.
+//! Sockets for all addresses, and facts about a connection that the kernel knows but no library asks for.
 
+use rustix::io::Errno;
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
 use std::io;
-use std::os::fd::{AsFd, AsRawFd};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+
+/// A socket that has a port on all addresses of both families, or of IPv4 if the kernel has no IPv6.
+pub fn bound_to_all(kind: SocketType, port: u16) -> io::Result<OwnedFd> {
+    let open = |family: AddressFamily, address: SocketAddr| {
+        let socket = net::socket_with(family, kind, SocketFlags::CLOEXEC, None)?;
+        // With datagrams this would let a second socket have the same port.
+        sockopt::set_socket_reuseaddr(&socket, kind == SocketType::STREAM)?;
+        if address.is_ipv6() {
+            sockopt::set_ipv6_v6only(&socket, false)?;
+        }
+        net::bind(&socket, &address).map(|()| socket)
+    };
+    Ok(match open(AddressFamily::INET6, (Ipv6Addr::UNSPECIFIED, port).into()) {
+        Err(error) if error != Errno::ADDRINUSE => {
+            open(AddressFamily::INET, (Ipv4Addr::UNSPECIFIED, port).into())
+        }
+        six => six,
+    }?)
+}
 
 /// How much of the written data the peer of a unix stream socket has not read yet (SIOCOUTQ). On unix
 /// sockets, this is the memory of the messages that wait at the other end. So it is larger than their length,

@@ -5,6 +5,7 @@
 //! arrives. Texts with a structure (`container:ID`, `8080-8090`, `/a:/b:ro`) are parsed there. Here they are
 //! values.
 
+mod berth;
 mod device;
 mod health;
 mod isolation;
@@ -14,6 +15,7 @@ mod port;
 mod resources;
 mod spec;
 
+pub use berth::*;
 pub use device::*;
 pub use health::*;
 pub use isolation::*;

@@ -7,6 +7,7 @@ mod run;
 mod spec;
 
 pub use run::{Attempt, AttemptState, Cause, Need, Run, RunId, RunState, Shard};
+pub(crate) use spec::http_call;
 pub use spec::{Condition, Dependency, JobSpec, MOST_SHARDS, Missed, Overlap, Resident};
 
 use crate::front::all_labels;

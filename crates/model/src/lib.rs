@@ -14,6 +14,7 @@ pub mod endpoint;
 pub mod error;
 pub mod front;
 pub mod function;
+pub mod handover;
 pub mod id;
 pub mod job;
 pub mod json;

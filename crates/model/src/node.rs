@@ -172,6 +172,9 @@ pub struct EngineDescription {
     /// Whether its release knows jobs and singletons.
     #[serde(rename = "GantryJobs", skip_serializing_if = "crate::is_zero")]
     pub knows_jobs: bool,
+    /// Whether its release can hand over sockets and state.
+    #[serde(rename = "GantryHandover", skip_serializing_if = "crate::is_zero")]
+    pub knows_handover: bool,
 }
 
 /// A plug-in of a node's engine.

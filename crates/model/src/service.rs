@@ -18,6 +18,7 @@ pub use resources::{DiscreteResource, GenericResource, NamedResource, ResourceRe
 pub use update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
 
 use crate::duration::nanos;
+use crate::handover::Handover;
 use crate::id::ServiceId;
 use crate::time::Time;
 use crate::words::words;
@@ -208,6 +209,10 @@ pub struct TaskSpec {
     /// Whether the task runs only while its node has a lease. The managers set this from the label `gantry.singleton`.
     #[serde(rename = "GantrySingleton", skip_serializing_if = "is_zero")]
     pub singleton: bool,
+    /// What the next task of a slot gets from the one before. The managers set this from the labels `gantry.sockets` and
+    /// `gantry.handover`.
+    #[serde(rename = "GantryHandover", deserialize_with = "nullable", skip_serializing_if = "is_zero")]
+    pub handover: Handover,
 }
 
 words! {

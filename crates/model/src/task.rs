@@ -147,6 +147,9 @@ pub struct Task {
         skip_serializing_if = "Vec::is_empty"
     )]
     pub host_ports: Vec<PortConfig>,
+    /// The berth of its predecessor, if it shares that one's addresses, ports and sockets.
+    #[serde(rename = "GantryInheritedBerth", skip_serializing_if = "Option::is_none")]
+    pub inherited_berth: Option<TaskId>,
     /// The generic resources of its node that it has until it ends.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub assigned_generic_resources: Vec<GenericResource>,
@@ -175,6 +178,12 @@ impl Task {
     /// The run for which it works.
     pub fn run_id(&self) -> Option<RunId> {
         self.work.as_ref().map(|work| RunId::new(&self.service_id, work.run))
+    }
+
+    /// Its berth, if it has listening sockets. A berth has the id of its first task.
+    pub fn berth(&self) -> Option<&TaskId> {
+        let has_sockets = !self.spec.handover.sockets.is_empty();
+        has_sockets.then(|| self.inherited_berth.as_ref().unwrap_or(&self.id))
     }
 
     /// The container that does its work, if it has none of its own.

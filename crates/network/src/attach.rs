@@ -355,13 +355,27 @@ impl Networks {
 
     /// Renames a container in DNS. Does nothing if it is not running.
     pub fn rename(&self, id: &str, name: &str) -> Result<()> {
+        self.change_names(id, |spec| name.clone_into(&mut spec.name))
+    }
+
+    /// Gives a sandbox the names and the DNS settings of another container. Its networks and ports stay as they are.
+    pub fn take_over(&self, new: SandboxSpec) -> Result<Sandbox> {
+        let SandboxSpec { id, name, hostname, domainname, dns, extra_hosts, .. } = new;
+        self.change_names(&id, |spec| {
+            *spec = SandboxSpec { name, hostname, domainname, dns, extra_hosts, ..std::mem::take(spec) };
+        })?;
+        self.sandbox(&id)
+    }
+
+    fn change_names(&self, id: &str, change: impl FnOnce(&mut SandboxSpec)) -> Result<()> {
         {
             let mut inner = self.lock();
             let Some(mut record) = inner.sandboxes.get(id).cloned() else { return Ok(()) };
-            if record.spec.name == name {
+            let before = record.spec.clone();
+            change(&mut record.spec);
+            if record.spec == before {
                 return Ok(());
             }
-            name.clone_into(&mut record.spec.name);
             for EndpointRecord { endpoint, .. } in &mut record.endpoints {
                 let asked = record.spec.networks.iter().find(|asked| {
                     asked.network == endpoint.network_id || asked.network == endpoint.network_name

@@ -28,6 +28,11 @@ impl Inherited {
         Ok(inherited)
     }
 
+    /// So many sockets that a monitor got from its engine.
+    pub fn sockets(sockets: u16) -> Inherited {
+        Inherited { sockets, others: 0 }
+    }
+
     /// How many descriptors there are after the third.
     pub fn count(self) -> i32 {
         i32::from(self.sockets) + i32::from(self.others)
@@ -46,7 +51,7 @@ impl Inherited {
 }
 
 /// LISTEN_FDS, if LISTEN_PID says that it is meant for this process.
-fn activation() -> u16 {
+pub(crate) fn activation() -> u16 {
     let number = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
     let ours = number("LISTEN_PID") == Some(std::process::id());
     number("LISTEN_FDS").filter(|_| ours).and_then(|count| u16::try_from(count).ok()).unwrap_or(0)

@@ -5,7 +5,12 @@
 
 mod function;
 
-use std::{ffi::OsString, io, os::unix::process::CommandExt, process::Command};
+use std::{
+    ffi::{OsStr, OsString},
+    io,
+    os::unix::process::CommandExt,
+    process::Command,
+};
 
 use gantry_linux::process::{self, SignalFd};
 use gantry_model::function::{AWAIT, LISTEN};
@@ -14,7 +19,10 @@ use rustix::{
     process::{Pid, WaitOptions},
 };
 
-use crate::{error::Error, program};
+use crate::{error::Error, inherited, program};
+
+/// The first argument of the child that becomes a program with listening sockets.
+const ACTIVATED: &str = "--activated";
 
 /// Runs the command and returns its exit code. Containers of functions tell it more by their environment.
 pub fn run(args: Vec<OsString>) -> i32 {
@@ -22,6 +30,14 @@ pub fn run(args: Vec<OsString>) -> i32 {
         eprintln!("gantry-runtime init: {act}: {error}");
         125
     };
+    if let [word, program, rest @ ..] = &args[..]
+        && word == ACTIVATED
+    {
+        return refused(
+            program,
+            &Command::new(program).args(rest).env("LISTEN_PID", std::process::id().to_string()).exec(),
+        );
+    }
     let port = std::env::var(LISTEN).ok().and_then(|port| port.parse().ok());
     if let Some(port) = port {
         return function::hold(port).map_or_else(|error| failed("hold the function's port", error), |()| 0);
@@ -64,7 +80,7 @@ fn run_with(mut args: Vec<OsString>, variables: Vec<(OsString, OsString)>) -> i3
         })
         .collect();
     let outcome = SignalFd::new(&taken).and_then(|signals| {
-        let mut command = Command::new(&program);
+        let mut command = command(&program);
         command.args(&args[1..]).process_group(0).env_remove(AWAIT).envs(variables);
         let child = process::with_fresh_signals(&mut command).spawn();
         Ok((signals, child?.id()))
@@ -77,12 +93,25 @@ fn run_with(mut args: Vec<OsString>, variables: Vec<(OsString, OsString)>) -> i3
                 125
             })
         }
-        Err(error) => {
-            let error: Error = program::refused(&program.to_string_lossy(), &error);
-            eprintln!("gantry-runtime init: {}", gantry_model::error::chain(&error));
-            error.exit_code()
-        }
+        Err(error) => refused(&program, &error),
     }
+}
+
+/// A program takes listening sockets only if LISTEN_PID is its own id, which nobody knows before the fork. So the child
+/// first runs this executable again.
+fn command(program: &OsStr) -> Command {
+    let own = std::env::args_os().next().filter(|_| inherited::activation() > 0);
+    let Some(own) = own else { return Command::new(program) };
+    let mut command = Command::new(own);
+    command.args(["init", ACTIVATED]).arg(program);
+    command
+}
+
+/// Says why a program does not run, and returns the exit code for it.
+fn refused(program: &OsStr, error: &io::Error) -> i32 {
+    let error: Error = program::refused(&program.to_string_lossy(), error);
+    eprintln!("gantry-runtime init: {}", gantry_model::error::chain(&error));
+    error.exit_code()
 }
 
 /// Gives the terminal, if there is one, to the program's process group, so that its keys reach it.

@@ -16,6 +16,7 @@ pub fn spec(config: ContainerConfig, host: HostConfig, read_only: ReadOnlyDepth)
     let disabled = config.network_disabled == Some(true);
     Ok(Spec {
         leased: false,
+        berth: None,
         reserved_devices: Vec::new(),
         users: user_namespace(&host.userns_mode)?,
         disk_limit: disk_limit(&host)?,

@@ -277,6 +277,7 @@ impl Listed for Task {
             ended_at: _,
             // These are there from the beginning, and stay.
             assigned_generic_resources: _,
+            inherited_berth: _,
             trace: _,
             work: _,
         } = self;

@@ -52,6 +52,7 @@ impl Description {
                 plugins: plugins.collect(),
                 devices,
                 knows_jobs: true,
+                knows_handover: true,
             },
             tls_info: TlsInfo::default(),
         }

@@ -13,7 +13,7 @@ use crate::context::blocking;
 use crate::devices;
 use crate::error::{Error, Result, io};
 use crate::folders::remove_small;
-use crate::monitor::{self, Spawned};
+use crate::monitor::{self, NamedSocket, Spawned};
 use crate::record::{LogChoice, Record};
 use crate::run::{self, Launched};
 use crate::spec::{self, Surroundings};
@@ -85,14 +85,23 @@ impl Containers {
     }
 
     async fn begin(&self, container: &Arc<Container>) -> Result<(Namespaces, Spawned)> {
+        let berth = container.record().spec.berth.clone();
+        if let Some(berth) = berth {
+            // The monitor inherits the sockets, so it comes after their network.
+            self.check_users(&container.record().spec)?;
+            let network = self.begin_network(container, None).await?;
+            let sockets = self.sockets_of(container, &berth, network.netns.clone()).await?;
+            let spawned = self.begin_monitor(container, sockets).await?;
+            return Ok((Namespaces { network, users: None }, spawned));
+        }
         let is_shifted = self.is_shifted(&container.record().spec);
         if !is_shifted {
             let (network, spawned) =
-                tokio::join!(self.begin_network(container, None), self.begin_monitor(container));
+                tokio::join!(self.begin_network(container, None), self.begin_monitor(container, Vec::new()));
             return Ok((Namespaces { network: network?, users: None }, spawned?));
         }
         // The ids are claimed in the monitor's folder.
-        let spawned = self.begin_monitor(container).await?;
+        let spawned = self.begin_monitor(container, Vec::new()).await?;
         let (this, record) = (self.clone(), container.record().clone());
         let users = blocking("making a user namespace", move || this.begin_users(&record)).await?;
         let network = self.begin_network(container, Some(users.path())).await?;
@@ -100,11 +109,11 @@ impl Containers {
     }
 
     /// Starts the monitor in a fresh folder, while others prepare what it needs.
-    async fn begin_monitor(&self, container: &Arc<Container>) -> Result<Spawned> {
+    async fn begin_monitor(&self, container: &Arc<Container>, sockets: Vec<NamedSocket>) -> Result<Spawned> {
         let (this, subject) = (self.clone(), Arc::clone(container));
         let begin = move || {
             let dir = this.fresh_run_folder(&subject)?;
-            monitor::spawn(&this.context.monitor_program, subject.id.as_str(), &dir)
+            monitor::spawn_with(&this.context.monitor_program, subject.id.as_str(), &dir, &sockets)
         };
         blocking("starting a monitor", begin).await
     }
@@ -234,6 +243,7 @@ impl Containers {
             log,
             queue: None,
             lease: record.spec.leased.then(|| self.context.lease_path()),
+            sockets: record.spec.berth.iter().flat_map(|berth| &berth.sockets).map(|_| 1).sum(),
         })
     }
 

@@ -56,7 +56,10 @@ impl Containers {
         }
         self.directory.check_links(&record)?;
         let spec = SandboxSpec { owner, ..self.sandbox_spec(container, &record).await? };
-        let sandbox = self.sandboxes.begin(spec).await?;
+        let sandbox = match &record.spec.berth {
+            Some(berth) => self.enter_berth(container, berth, spec).await?,
+            None => self.sandboxes.begin(spec).await?,
+        };
         {
             let mut record = container.record();
             record.sandbox_key.clone_from(&sandbox.netns);
@@ -81,7 +84,7 @@ impl Containers {
         self.claim_addresses(record, &mut networks);
         let sysctls = record.spec.sysctls.iter().filter(|(key, _)| key.starts_with("net."));
         Ok(SandboxSpec {
-            id: record.id.to_string(),
+            id: record.sandbox_id().to_owned(),
             name: record.name.clone(),
             hostname: record.hostname(),
             domainname: record.spec.domainname.clone(),
@@ -157,6 +160,7 @@ impl Containers {
                 record.networks.values_mut().filter_map(|membership| membership.endpoint.take()).collect();
             (record.spec.network.clone(), had)
         };
+        self.leave_berth(container).await;
         match mode {
             NetworkMode::Host | NetworkMode::Container(_) => return,
             NetworkMode::Sandbox(id) => return self.sandboxes.leave(&id, container.id.as_str()),
@@ -206,12 +210,13 @@ impl Containers {
     /// Repairs a running container's networks after an engine died during a connect, disconnect or rename. An
     /// unacknowledged connect is undone, and an unfinished disconnect is completed.
     pub(crate) async fn repair_networks(&self, container: &Container) {
+        self.find_berth(container);
         if let NetworkMode::Sandbox(id) = &container.record().spec.network {
             // If the sandbox no longer exists, there is nothing to leave.
             let _ = self.sandboxes.join(id, container.id.as_str());
             return;
         }
-        let id = container.id.as_str();
+        let id = &container.record().sandbox_id().to_owned();
         let sandbox = match self.sandboxes.rename(id, &container.name()).await {
             Ok(Some(sandbox)) => sandbox,
             Ok(None) => return,
@@ -278,6 +283,7 @@ impl Containers {
                     .to_owned(),
             ));
         }
+        check_is_alone(&record)?;
         let (name, network_id) =
             self.sandboxes.network(network).unwrap_or_else(|| (network.to_owned(), String::new()));
         if name == "none" {
@@ -329,6 +335,7 @@ impl Containers {
         let _operation = container.operation.lock().await;
         let found = {
             let record = container.record();
+            check_is_alone(&record)?;
             let fits = |(name, one): &(&String, &Membership)| {
                 name.as_str() == network
                     || (!one.network_id.is_empty() && one.network_id.starts_with(network))
@@ -381,6 +388,17 @@ impl Containers {
             std::fs::write(&path, text).map_err(io("write", &path))?;
         }
         Ok(())
+    }
+}
+
+/// Refuses to change networks that the next container expects as they are.
+fn check_is_alone(record: &Record) -> Result<()> {
+    match record.spec.berth {
+        Some(_) => Err(Error::Forbidden(format!(
+            "container {} passes its networks on with its listening sockets: update its service instead",
+            record.name
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -132,6 +132,7 @@ impl Containers {
             self.departed().remember(&record.name, &record.addresses);
         }
         self.detach_foreign(container).await;
+        self.leave_berth(container).await;
         self.processes.forget_all(container);
         if let Err(error) = self.remove_parts(container, used).await {
             tracing::warn!(

@@ -55,8 +55,13 @@ impl Containers {
         let runs = |id: &str| self.directory.find(id).is_ok_and(|container| container.run().is_some());
         self.volumes.release_orphans(|id| self.directory.find(id).is_ok(), runs).await;
         self.processes.find_again().await;
-        let alive: BTreeSet<String> =
-            self.directory.all().iter().filter(|c| c.run().is_some()).map(|c| c.id.to_string()).collect();
+        let alive: BTreeSet<String> = self
+            .directory
+            .all()
+            .iter()
+            .filter(|c| c.run().is_some())
+            .map(|c| c.record().sandbox_id().to_owned())
+            .collect();
         self.sandboxes.retain(alive).await?;
         for container in to_start {
             self.start_again(&container);

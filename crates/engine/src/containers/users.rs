@@ -62,6 +62,7 @@ impl Containers {
             () if !userns::is_hosts() => "an engine without root".to_owned(),
             () if spec.security.privileged => "privileged mode".to_owned(),
             () if spec.network == NetworkMode::Host => "the host's network namespace".to_owned(),
+            () if spec.berth.is_some() => "a network namespace with listening sockets".to_owned(),
             () if spec.pid == PidMode::Host => "the host's PID namespace".to_owned(),
             () if runtime.is_some_and(|entry| entry.kind == RuntimeKind::External) => {
                 format!("the runtime {}", spec.runtime)

@@ -122,6 +122,7 @@ async fn launch(folder: &Folder, record: &Record) -> Result<Launched> {
         console_size: None,
         log: Some(LogConfig::JsonFile { path: folder.log(), max_size: 1 << 20, max_file: 2 }),
         lease: None,
+        sockets: 0,
         queue: None,
     };
     spawned.configure(&config).await?;

@@ -250,6 +250,7 @@ impl Processes {
         let runtime = container.record().spec.runtime.clone();
         let config = MonitorConfig {
             lease: None,
+            sockets: 0,
             queue: None,
             id: exec.id.clone(),
             kind: MonitorKind::Exec { container: container.id.to_string(), process: document },

@@ -1,6 +1,8 @@
 //! The specification of a container.
 
-use super::{ContainerMount, HealthCheck, HostPort, LabelOptions, Mount, Port, Resources, UserNamespace};
+use super::{
+    Berth, ContainerMount, HealthCheck, HostPort, LabelOptions, Mount, Port, Resources, UserNamespace,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -84,6 +86,9 @@ pub struct Spec {
     /// Whether it is killed when the node's lease runs out, also while no daemon runs.
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub leased: bool,
+    /// The network namespace and the listening sockets that it shares with the containers before and after it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub berth: Option<Berth>,
     /// Its user namespace.
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub users: UserNamespace,

@@ -292,15 +292,18 @@ fn shards(text: &str) -> Result<Vec<Shard>, String> {
     Ok(named(text, '=')?.into_iter().map(|(name, parameter)| shard(name, parameter)).collect())
 }
 
+/// Port and path of `http:8080/run`.
+pub(crate) fn http_call(text: &str) -> Option<(u16, String)> {
+    let place = text.strip_prefix("http:")?;
+    let (port, path) = place.split_once('/').unwrap_or((place, ""));
+    let is_plain = path.bytes().all(|b| b.is_ascii_graphic() && !b"<>\"`#".contains(&b));
+    let port = port.parse().ok().filter(|port| *port != 0 && is_plain)?;
+    Some((port, format!("/{path}")))
+}
+
 /// `stdin`, or `http:8080/run`.
 fn resident(text: &str) -> Result<Resident, String> {
-    let http = || {
-        let place = text.strip_prefix("http:")?;
-        let (port, path) = place.split_once('/').unwrap_or((place, ""));
-        let is_plain = path.bytes().all(|b| b.is_ascii_graphic() && !b"<>\"`#".contains(&b));
-        let port = port.parse().ok().filter(|port| *port != 0 && is_plain)?;
-        Some(Resident::Http { port, path: format!("/{path}") })
-    };
+    let http = || http_call(text).map(|(port, path)| Resident::Http { port, path });
     let read = if text == "stdin" { Some(Resident::Stdin) } else { http() };
     read.ok_or_else(|| format!("{text:?} is neither stdin nor a port with a path, such as http:8080/run"))
 }

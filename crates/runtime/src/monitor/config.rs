@@ -34,6 +34,10 @@ pub struct MonitorConfig {
     /// The file of the lease without which the container must not run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<PathBuf>,
+    /// How many listening sockets the monitor has inherited, from descriptor 3 on. It keeps them, and the container gets them
+    /// too. Their names are in its variable `LISTEN_FDNAMES`.
+    #[serde(default)]
+    pub sockets: u16,
 }
 
 /// What the monitor stays with.

@@ -132,7 +132,7 @@ fn own_container(
         stdio,
         gate: Gate::Channel,
         console_size: config.console_size,
-        inherited: Inherited::default(),
+        inherited: Inherited::sockets(config.sockets),
         keyring: Keyring::New,
         no_pivot: false,
         // Without the monitor, nobody would watch the lease.

@@ -2,13 +2,13 @@
 //! the variables of its call.
 
 use gantry_linux::process::{self, SignalFd};
+use gantry_linux::socket;
 use gantry_model::function::{LONGEST_VARIABLES, SOCKET};
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::net::{self, SocketType};
 use rustix::stdio;
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 
@@ -48,20 +48,8 @@ pub fn hold(port: u16) -> io::Result<()> {
 
 /// A socket that listens on all addresses, under the number at which the daemon looks for it.
 fn listen(port: u16) -> io::Result<OwnedFd> {
-    let open = |family: AddressFamily, address: SocketAddr| {
-        let socket = net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
-        sockopt::set_socket_reuseaddr(&socket, true)?;
-        if address.is_ipv6() {
-            sockopt::set_ipv6_v6only(&socket, false)?;
-        }
-        net::bind(&socket, &address)?;
-        net::listen(&socket, BACKLOG)?;
-        io::Result::Ok(socket)
-    };
-    let six = open(AddressFamily::INET6, SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)));
-    // The container's network may have no IPv6.
-    let socket =
-        six.or_else(|_| open(AddressFamily::INET, SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))))?;
+    let socket = socket::bound_to_all(SocketType::STREAM, port)?;
+    net::listen(&socket, BACKLOG)?;
     process::place_fd(socket.as_fd(), SOCKET)?;
     Ok(socket)
 }

@@ -225,6 +225,7 @@ impl Sandbox {
     pub fn monitor_config(&self) -> MonitorConfig {
         MonitorConfig {
             lease: None,
+            sockets: 0,
             queue: None,
             id: self.id.clone(),
             kind: MonitorKind::Container { bundle: self.bundle(), rootfs: None },

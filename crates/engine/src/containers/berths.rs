@@ -1,0 +1,179 @@
+//! Berths: sandboxes with listening sockets that containers have one after the other, or side by side.
+//!
+//! A berth has no record. It follows from its containers: it lasts while one of them runs, or waits for its first start.
+//! The engine holds the sockets, and so does the monitor of each container. The next engine takes them from there.
+
+use super::Containers;
+use crate::container::Container;
+use crate::context::blocking;
+use crate::error::{Error, Result, parameter, whole};
+use crate::locks::Locks;
+use crate::monitor::NamedSocket;
+use crate::record::Record;
+use gantry_linux::netns::NetNs;
+use gantry_linux::socket;
+use gantry_model::container::{Berth, Port};
+use gantry_model::overlay::Transport;
+use gantry_network::{Sandbox, SandboxSpec};
+use gantry_runtime::monitor::{ATTACH_SOCKET, RuntimeChoice};
+use rustix::net::SocketType;
+use rustix::process::{PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The berths of one engine.
+#[derive(Debug, Default)]
+pub(super) struct Berths {
+    /// One container at a time enters or leaves a berth.
+    locks: Locks,
+    open: Mutex<BTreeMap<String, Open>>,
+}
+
+#[derive(Debug, Default)]
+struct Open {
+    sockets: BTreeMap<Port, Arc<OwnedFd>>,
+    /// The containers that start or run in it, with the ports of their sockets.
+    users: BTreeMap<String, BTreeSet<Port>>,
+}
+
+impl Open {
+    /// Closes the sockets that its users don't want. Without a user they all stay: connections wait for the next one.
+    fn close_unwanted(&mut self) {
+        let Self { sockets, users } = self;
+        sockets.retain(|port, _| users.is_empty() || users.values().any(|ports| ports.contains(port)));
+    }
+}
+
+impl Berths {
+    fn open(&self) -> MutexGuard<'_, BTreeMap<String, Open>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn enter(&self, container: &Container, berth: &Berth) {
+        let mut all = self.open();
+        let open = all.entry(berth.id.clone()).or_default();
+        open.users.insert(container.id.to_string(), berth.sockets.iter().map(|one| one.port).collect());
+        open.close_unwanted();
+    }
+
+    /// The socket of a port. `make` is asked only if the berth has none.
+    fn socket(
+        &self,
+        berth: &Berth,
+        port: Port,
+        make: impl FnOnce() -> io::Result<OwnedFd>,
+    ) -> io::Result<Arc<OwnedFd>> {
+        if let Some(held) = self.open().get(&berth.id).and_then(|open| open.sockets.get(&port)) {
+            return Ok(Arc::clone(held));
+        }
+        let made = Arc::new(make()?);
+        self.open().entry(berth.id.clone()).or_default().sockets.insert(port, Arc::clone(&made));
+        Ok(made)
+    }
+}
+
+impl Containers {
+    /// Enters a container that starts into its berth. Returns the sandbox, which is made if this is the first one.
+    pub(super) async fn enter_berth(
+        &self,
+        container: &Container,
+        berth: &Berth,
+        spec: SandboxSpec,
+    ) -> Result<Sandbox> {
+        let _alone = self.berths.locks.alone(&berth.id).await;
+        let is_open = self.berths.open().contains_key(&berth.id);
+        self.berths.enter(container, berth);
+        match is_open && self.sandboxes.find(&berth.id).is_ok() {
+            true => self.sandboxes.take_over(spec).await,
+            false => self.sandboxes.begin(spec).await,
+        }
+    }
+
+    /// The sockets of a container that starts, with their names. `netns` is its network namespace; `None`: the host's.
+    pub(super) async fn sockets_of(
+        &self,
+        container: &Container,
+        berth: &Berth,
+        netns: Option<PathBuf>,
+    ) -> Result<Vec<NamedSocket>> {
+        let runtime = container.record().spec.runtime.clone();
+        if !matches!(self.context.runtime_choice(&runtime)?, RuntimeChoice::Own { .. }) {
+            return Err(parameter(format!(
+                "the runtime {runtime} can't give listening sockets to a container"
+            )));
+        }
+        let _alone = self.berths.locks.alone(&berth.id).await;
+        self.berths.enter(container, berth);
+        let (berths, berth) = (Arc::clone(&self.berths), berth.clone());
+        let give = move |port: Port, berth: &Berth| {
+            let socket = berths.socket(berth, port, || bind(port, netns.as_deref()))?;
+            // Also if it listens already: the last program may have shut it down.
+            if port.protocol == Transport::Tcp {
+                rustix::net::listen(&*socket, i32::MAX)?;
+            }
+            io::Result::Ok(socket)
+        };
+        blocking("opening sockets", move || {
+            let failed = |port, error| Error::Network(format!("listen at port {port}: {}", whole(&error)));
+            let named = berth.sockets.iter().map(|one| match give(one.port, &berth) {
+                Ok(socket) => Ok((one.name.clone(), socket)),
+                Err(error) => Err(failed(one.port, error)),
+            });
+            named.collect()
+        })
+        .await
+    }
+
+    /// Takes a container out of its berth, after its run or its removal. The last one removes the berth.
+    pub(super) async fn leave_berth(&self, container: &Container) {
+        let Some(berth) = container.record().spec.berth.clone() else { return };
+        let _alone = self.berths.locks.alone(&berth.id).await;
+        let waits = |record: &Record| !record.has_run && record.sandbox_id() == berth.id;
+        let is_awaited =
+            self.directory.all().iter().any(|other| other.id != container.id && waits(&other.record()));
+        {
+            let mut all = self.berths.open();
+            let Some(open) = all.get_mut(&berth.id) else { return };
+            open.users.remove(container.id.as_str());
+            open.close_unwanted();
+            if is_awaited || !open.users.is_empty() {
+                return;
+            }
+            all.remove(&berth.id);
+        }
+        if let Err(error) = self.sandboxes.end(&berth.id).await {
+            tracing::warn!(berth = berth.id, error = error.whole(), "remove network sandbox");
+        }
+    }
+
+    /// Finds the berth of a container that an earlier engine has started.
+    pub(super) fn find_berth(&self, container: &Container) {
+        let Some(berth) = container.record().spec.berth.clone() else { return };
+        self.berths.enter(container, &berth);
+        let dir = self.context.run_folder(container.id.as_str());
+        for (number, one) in (3..).zip(&berth.sockets) {
+            if let Err(error) = self.berths.socket(&berth, one.port, || from_monitor(&dir, number)) {
+                tracing::warn!(container = container.id.short(), port = %one.port, %error, "take a socket back");
+            }
+        }
+    }
+}
+
+fn bind(port: Port, netns: Option<&Path>) -> io::Result<OwnedFd> {
+    let kind = if port.protocol == Transport::Tcp { SocketType::STREAM } else { SocketType::DGRAM };
+    let bind = || socket::bound_to_all(kind, port.number);
+    match netns {
+        Some(path) => NetNs::open(path).and_then(|netns| netns.run(bind)).map_err(io::Error::other)?,
+        None => bind(),
+    }
+}
+
+/// A descriptor of the monitor in a folder. The container's own can't be trusted: its program may have replaced them.
+fn from_monitor(dir: &Path, number: i32) -> io::Result<OwnedFd> {
+    let connection = std::os::unix::net::UnixStream::connect(dir.join(ATTACH_SOCKET))?;
+    let monitor = rustix::net::sockopt::socket_peercred(&connection)?.pid;
+    Ok(pidfd_getfd(pidfd_open(monitor, PidfdFlags::empty())?, number, PidfdGetfdFlags::empty())?)
+}

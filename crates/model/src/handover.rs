@@ -1,0 +1,218 @@
+//! Hand-over: what the next task of a slot gets from the one before (docs/handover.md). That is listening sockets, the
+//! program's state, or both.
+//!
+//! People write labels. The managers read them into the template of the tasks, so a change of them is an update.
+
+use crate::container::{ListeningSocket, Port};
+use crate::duration;
+use crate::front::labels_below;
+use crate::job::http_call;
+use crate::overlay::Transport;
+use crate::service::ServiceSpec;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+/// The label with the listening sockets: `8080`, or `web=8080,game=7777/udp`.
+pub const SOCKETS_LABEL: &str = "gantry.sockets";
+/// The label that says how a program is asked for its state. Its value is an [`Ask`].
+pub const LABEL: &str = "gantry.handover";
+
+/// The most sockets of a service.
+const MOST_SOCKETS: usize = 32;
+/// The longest name of a socket (sd_listen_fds(3)).
+const LONGEST_NAME: usize = 255;
+/// Signals that programs use for matters of their own.
+const SIGNALS: [&str; 4] = ["SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"];
+const SECOND: i64 = 1_000_000_000;
+
+/// What the tasks of a service hand over.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Handover {
+    /// The sockets that the program gets, in the order of their descriptors.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sockets: Vec<ListeningSocket>,
+    /// How its state is handed over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<Transfer>,
+}
+
+/// How a program's state goes to its successor.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Transfer {
+    /// How the program is asked.
+    pub ask: Ask,
+    /// Nanoseconds from the start of the new program until it is ready. The old one serves meanwhile.
+    pub start: i64,
+    /// Nanoseconds from then until the new one has the state.
+    pub timeout: i64,
+}
+
+/// How a program is asked to hand over.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub enum Ask {
+    /// By the signal of this name.
+    Signal(String),
+    /// By a POST request.
+    Http {
+        /// The port in the container.
+        port: u16,
+        /// The path.
+        path: String,
+    },
+}
+
+impl FromStr for Ask {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let name = text.to_ascii_uppercase();
+        let signal = SIGNALS.into_iter().find(|known| *known == name || known[3..] == name);
+        let http = || http_call(text).map(|(port, path)| Self::Http { port, path });
+        signal.map(|name| Self::Signal(name.to_owned())).or_else(http).ok_or_else(|| {
+            let signals = SIGNALS.join(", ");
+            format!("{text:?} is neither one of {signals} nor a port with a path, such as http:8080/handover")
+        })
+    }
+}
+
+impl fmt::Display for Ask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Signal(name) => f.write_str(name),
+            Self::Http { port, path } => write!(f, "http:{port}{path}"),
+        }
+    }
+}
+
+impl TryFrom<String> for Ask {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Ask> for String {
+    fn from(ask: Ask) -> Self {
+        ask.to_string()
+    }
+}
+
+/// Whether a label is about hand-overs.
+pub fn is_label(key: &str) -> bool {
+    key == SOCKETS_LABEL
+        || key.strip_prefix(LABEL).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+impl Handover {
+    /// Reads the labels of a specification. `Err` says what is wrong with them.
+    pub fn of(spec: &ServiceSpec) -> Result<Self, String> {
+        let labels = labels_below(spec, &[SOCKETS_LABEL, LABEL]);
+        let sockets = labels.get(SOCKETS_LABEL).map(|text| sockets(text)).transpose();
+        let sockets = sockets.map_err(|why| format!("label {SOCKETS_LABEL}: {why}"))?;
+        Ok(Self { sockets: sockets.unwrap_or_default(), state: transfer(&labels)? })
+    }
+
+    /// Whether nothing is handed over.
+    pub fn is_empty(&self) -> bool {
+        self.sockets.is_empty() && self.state.is_none()
+    }
+}
+
+fn sockets(text: &str) -> Result<Vec<ListeningSocket>, String> {
+    let mut all: Vec<ListeningSocket> = Vec::new();
+    for socket in text.split(',').map(socket) {
+        let socket = socket?;
+        if all.iter().any(|other| other.port == socket.port) {
+            return Err(format!("port {} is named twice", socket.port));
+        }
+        if all.len() == MOST_SOCKETS {
+            return Err(format!("a service has {MOST_SOCKETS} sockets at most"));
+        }
+        all.push(socket);
+    }
+    Ok(all)
+}
+
+fn socket(text: &str) -> Result<ListeningSocket, String> {
+    let text = text.trim();
+    let (name, port) = text.split_once('=').map_or((None, text), |(name, port)| (Some(name), port));
+    let port = port.parse().ok().filter(|port: &Port| port.protocol != Transport::Sctp);
+    let port = port.ok_or_else(|| format!("{text:?} is no socket such as 8080 or game=7777/udp"))?;
+    let name = name.map_or_else(|| format!("{}-{}", port.protocol, port.number), str::to_owned);
+    let is_plain = name.bytes().all(|b| b.is_ascii_graphic() && b != b':');
+    if name.is_empty() || name.len() > LONGEST_NAME || !is_plain {
+        return Err(format!(
+            "{name:?} is no name: it has 1 to {LONGEST_NAME} characters, and no colon or space"
+        ));
+    }
+    Ok(ListeningSocket { name, port })
+}
+
+fn transfer(labels: &BTreeMap<String, String>) -> Result<Option<Transfer>, String> {
+    let mut below =
+        labels.iter().filter_map(|(key, value)| Some((key.strip_prefix(LABEL)?.strip_prefix('.')?, value)));
+    let Some(ask) = labels.get(LABEL) else {
+        let needs = |(name, _)| Err(format!("label {LABEL}.{name} needs the label {LABEL}"));
+        return below.next().map_or(Ok(None), needs);
+    };
+    let ask = ask.trim().parse().map_err(|why| format!("label {LABEL}: {why}"))?;
+    let mut transfer = Transfer { ask, start: 60 * SECOND, timeout: 10 * SECOND };
+    for (name, value) in below {
+        let limit = match name {
+            "start" => &mut transfer.start,
+            "timeout" => &mut transfer.timeout,
+            _ => return Err(format!("label {LABEL}.{name} is not known: there are start and timeout")),
+        };
+        let nanos = duration::parse(value.trim()).ok().and_then(|time| i64::try_from(time.as_nanos()).ok());
+        let wrong = || format!("label {LABEL}.{name}: {value:?} is no duration such as 30s");
+        *limit = nanos.filter(|nanos| *nanos > 0).ok_or_else(wrong)?;
+    }
+    Ok(Some(transfer))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(labels: &[(&str, &str)]) -> Result<Handover, String> {
+        let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        Handover::of(&ServiceSpec { labels, ..ServiceSpec::default() })
+    }
+
+    #[test]
+    fn labels_say_what_is_handed_over() {
+        assert!(of(&[("gantry.handovers", "yes")]).unwrap().is_empty());
+        let labels = [(SOCKETS_LABEL, "80, game=80/udp"), (LABEL, "usr1"), ("gantry.handover.timeout", "2s")];
+        let written = serde_json::json!({
+            "Sockets": [{"Name": "tcp-80", "Port": "80/tcp"}, {"Name": "game", "Port": "80/udp"}],
+            "State": {"Ask": "SIGUSR1", "Start": 60 * SECOND, "Timeout": 2 * SECOND},
+        });
+        assert_eq!(serde_json::to_value(of(&labels).unwrap()).unwrap(), written);
+        assert_eq!(serde_json::from_value::<Handover>(written).ok(), of(&labels).ok());
+        assert_eq!("http:8080/next".parse::<Ask>().unwrap().to_string(), "http:8080/next");
+    }
+
+    #[test]
+    fn wrong_labels_are_refused_with_the_reason() {
+        let many = (1..=33).map(|port| port.to_string()).collect::<Vec<_>>().join(",");
+        for (labels, what) in [
+            (&[(SOCKETS_LABEL, "")][..], "no socket"),
+            (&[(SOCKETS_LABEL, "80/sctp")], "no socket"),
+            (&[(SOCKETS_LABEL, "a=80,b=80/tcp")], "twice"),
+            (&[(SOCKETS_LABEL, "a:b=80")], "no name"),
+            (&[(SOCKETS_LABEL, &many)], "at most"),
+            (&[(LABEL, "SIGKILL")], "neither"),
+            (&[("gantry.handover.start", "1s")], "needs"),
+            (&[(LABEL, "HUP"), ("gantry.handover.timeout", "0s")], "no duration"),
+            (&[(LABEL, "HUP"), ("gantry.handover.wait", "1s")], "not known"),
+        ] {
+            assert!(of(labels).is_err_and(|why| why.contains(what)), "{labels:?}");
+        }
+    }
+}
