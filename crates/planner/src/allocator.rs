@@ -16,6 +16,7 @@ use gantry_model::front::is_fronted;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
 use gantry_model::service::{NetworkAttachmentConfig, PublishMode, Service, ServiceSpec};
+use gantry_model::task::{Task, TaskState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -23,6 +24,14 @@ use std::sync::Arc;
 /// knows nothing of them, and assigns no addresses in them.
 pub fn is_of_node(target: &str) -> bool {
     matches!(target, "host" | "none" | "bridge") || target.starts_with(NetworkAttachmentConfig::OF_NODE)
+}
+
+/// Whether a task got its addresses before its service needed one in the network `ingress`.
+pub fn lacks_ingress_address(state: &State, service: &Service, task: &Task) -> bool {
+    let Some(ingress) = state.ingress_network() else { return false };
+    task.status.state > TaskState::New
+        && needs_ingress_address(state, service)
+        && !task.networks_attachments.iter().any(|attachment| attachment.network_id == ingress.network.id)
 }
 
 /// Gives the lowest free number to each node without one. The number is the node's place in the mesh's

@@ -3,13 +3,15 @@
 //! Tasks of the same template are placed together. A node must pass every filter ([`filter`]). Among the
 //! remaining nodes, tasks are spread over the values of the preferred labels ([`spread`]). After that the
 //! scheduler prefers nodes with the fewest tasks of the service, and then those with the fewest tasks at all. A task with a
-//! volume goes back to the node of its predecessor, because the volume is there.
+//! volume goes back to the node of its predecessor, because the volume is there. One that takes over from its predecessor has no
+//! other choice ([`heir`]).
 //!
 //! Services come first, then jobs by their priority. A job that finds no room takes that of less urgent ones ([`preempt`]).
 
 mod field;
 mod filter;
 mod generic;
+mod heir;
 mod order;
 mod preempt;
 mod spread;
@@ -71,7 +73,7 @@ pub fn schedule(draft: &mut Draft<'_>) {
     let mut field = Field::new(draft);
     groups.sort_by_cached_key(|(_, group)| Reverse(group.first(draft).map_or(i32::MAX, priority)));
     let mut claims = Claims::default();
-    for ((service, _), group) in groups {
+    for ((service, _), mut group) in groups {
         if service.is_empty() {
             // Each attachment has its own template.
             for task in group.bound {
@@ -88,6 +90,7 @@ pub fn schedule(draft: &mut Draft<'_>) {
             group.all().for_each(|task| wait(draft, task, Waiting::for_node(&why), Vec::new()));
             continue;
         }
+        heir::place_heirs(draft, &mut field, &service, &mut group);
         place_bound(draft, &mut field, &service, group.bound);
         place_free(draft, &mut field, &service, group.free);
         claims.make_room(draft, &of_job);
@@ -220,11 +223,7 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, ta
             continue;
         }
         assign(draft, handle, &node, &needs, attachments);
-        if let Some(place) = field.place_of(&node.id) {
-            let before = field.spare[place].active;
-            field.take(place, &needs);
-            field.reorder(place, before);
-        }
+        field.count(&node.id, &needs);
     }
 }
 

@@ -4,6 +4,7 @@
 //! [`crate::edit`].
 
 mod data;
+mod handover;
 mod job;
 mod network;
 mod node;

@@ -1,7 +1,7 @@
 //! The routing mesh as all nodes see it: the ports that every node answers on, and the addresses of their
 //! tasks.
 
-use super::network::{data_address, finishes, lingers, serves};
+use super::network::{data_address, finishes, lingers, receives};
 use crate::scale::sleeps;
 use crate::state::State;
 use crate::subnet::address_of;
@@ -65,9 +65,12 @@ fn ingress_ports(state: &State, service: &Service) -> Vec<IngressPort> {
             })
             .collect();
         tasks.sort_unstable_by(|a, b| (&a.node, &a.addresses).cmp(&(&b.node, &b.addresses)));
+        // The tasks of a berth have the same addresses.
+        tasks.dedup();
         tasks
     };
-    let (mut tasks, leaving) = (those(serves), those(finishes));
+    let (mut tasks, mut leaving) = (those(receives), those(finishes));
+    leaving.retain(|task| !tasks.contains(task));
     if tasks.is_empty() {
         tasks = those(lingers);
     }

@@ -14,6 +14,7 @@ use gantry_model::overlay::{OverlayEndpoint, OverlayNetwork, ServiceVip};
 use gantry_model::service::Service;
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::IpAddr;
 
@@ -36,6 +37,26 @@ pub fn serves(state: &State, task: &Task) -> bool {
     task.status.state == TaskState::Running
         && task.desired_state <= TaskState::Complete
         && answers(state, &task.node_id)
+}
+
+/// Whether connections are led to a task. One that inherits listening sockets gets them before it runs: they wait there.
+pub fn receives(state: &State, task: &Task) -> bool {
+    let takes_over = task.inherited_berth.is_some()
+        && matches!(task.status.state, TaskState::Ready | TaskState::Starting)
+        && task.desired_state <= TaskState::Complete
+        && answers(state, &task.node_id);
+    takes_over || serves(state, task)
+}
+
+/// The tasks that have not ended in the berth of a task, the newest first. They have the same addresses.
+fn in_berth_of<'s>(state: &'s State, task: &Task) -> Vec<&'s Task> {
+    let Some(berth) = task.berth() else { return Vec::new() };
+    let here = state.tasks_of_node(&task.node_id).map(AsRef::as_ref);
+    let mut all: Vec<&Task> = here
+        .filter(|other: &&Task| other.berth() == Some(berth) && !other.status.state.is_terminal())
+        .collect();
+    all.sort_unstable_by_key(|other| Reverse(other.created_at));
+    all
 }
 
 /// Whether a task gets requests while no task of its service serves. It runs, but its health check has not passed yet. A
@@ -94,6 +115,7 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
     let members = state.members_of(id).filter_map(|task| endpoint(state, task, id, &taken));
     let mut endpoints: Vec<Shared<OverlayEndpoint>> = members.map(Shared::from).collect();
     endpoints.sort_unstable_by(|a, b| a.addresses.cmp(&b.addresses));
+    endpoints.dedup();
     Some(OverlayNetwork {
         id: NetworkId::parse(id).ok()?,
         name: spec.name.clone(),
@@ -159,7 +181,9 @@ impl<'s> Changes<'s> {
                 .any(|n| called.contains(n))
         };
         let others = self.state.members_of(id).filter(|task| renamed && touched(task)).map(AsRef::as_ref);
-        let others: Vec<&Task> = others.collect();
+        // An address stays with the other tasks of a berth when one of them ends.
+        let beside = self.tasks.iter().flatten().flatten().flat_map(|task| in_berth_of(self.state, task));
+        let others: Vec<&Task> = others.chain(beside).collect();
         let mut next = OverlayNetwork::clone(seen);
         let mut changed = replace(&mut next.services, services, |service| service.name.clone());
         let endpoints = self.endpoints_of(id, &others, &names_of_services(&next.services));
@@ -231,7 +255,14 @@ fn names_of_services(services: &[Shared<ServiceVip>]) -> HashSet<&str> {
 /// A member of a network. `taken` are the names that belong to services.
 fn endpoint(state: &State, task: &Task, network: &str, taken: &HashSet<&str>) -> Option<OverlayEndpoint> {
     let (addresses, node_address) = place_of(state, task, network)?;
-    Some(OverlayEndpoint { addresses, node_address, names: endpoint_names(state, task, network, taken) })
+    let names_of = |task: &Task| endpoint_names(state, task, network, taken);
+    let mut names: Vec<String> = match task.berth() {
+        Some(_) => in_berth_of(state, task).into_iter().flat_map(names_of).collect(),
+        None => return Some(OverlayEndpoint { addresses, node_address, names: names_of(task) }),
+    };
+    let mut seen = HashSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    Some(OverlayEndpoint { addresses, node_address, names })
 }
 
 /// The DNS names of one container. A node that does not answer keeps its tunnel entries, because perhaps only
@@ -284,7 +315,7 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
     let mut lingering = Vec::new();
     for task in state.tasks_of_service(&service.id) {
         let Some((addresses, _)) = place_of(state, task, id) else { continue };
-        if serves(state, task) {
+        if receives(state, task) {
             backends.extend(addresses);
         } else if starts(state, task) {
             starting.extend(addresses);
@@ -298,7 +329,10 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
         backends = if lingering.is_empty() { starting } else { lingering };
     }
     backends.sort_unstable();
+    backends.dedup();
     leaving.sort_unstable();
+    leaving.dedup();
+    leaving.retain(|address| backends.binary_search(address).is_err());
     Some(ServiceVip {
         service_id: service.id.clone(),
         name: service.spec.name.clone(),

@@ -10,7 +10,7 @@
 
 use super::restart::starts_again_after_success;
 use super::slot::{Slot, SlotKey, Start, fill, host_ports, wanted};
-use crate::allocator::needs_ingress_address;
+use crate::allocator::lacks_ingress_address;
 use crate::draft::{Draft, template_of};
 use crate::status::is_up_to_date;
 use crate::validate;
@@ -67,10 +67,11 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
     start_batch(draft, service, &config, slots, dirty);
 }
 
-/// How long new tasks are watched beside old ones, if an update is under way that would go back.
+/// How long new tasks are watched beside old ones, if an update is under way that would go back. An old task that has
+/// given its state away can't go on.
 pub fn trial(service: &Service) -> Option<Duration> {
     let config = config_of(service);
-    let may_return = config.failure_action() == FailureAction::Rollback;
+    let may_return = config.failure_action() == FailureAction::Rollback && !hands_over_state(service);
     (state_of(service) == Some(UpdateState::Updating) && may_return).then(|| config.monitor())
 }
 
@@ -93,7 +94,16 @@ pub fn makes_way(draft: &mut Draft<'_>, service: &Service, old: &Task, new: &Tas
 fn config_of(service: &Service) -> UpdateConfig {
     let spec = &service.spec;
     let config = if is_rolling_back(service) { &spec.rollback_config } else { &spec.update_config };
-    config.clone().unwrap_or_else(UpdateConfig::standard)
+    let mut config = config.clone().unwrap_or_else(UpdateConfig::standard);
+    if hands_over_state(service) {
+        config.order = Some(UpdateOrder::StartFirst);
+    }
+    config
+}
+
+/// Whether a new task gets the state of the old one, for which both have to run.
+fn hands_over_state(service: &Service) -> bool {
+    service.spec.task_template.handover.state.is_some()
 }
 
 /// Whether the slot's task was made from a template that differs from the service's.
@@ -106,14 +116,7 @@ pub fn is_as_wanted(draft: &Draft<'_>, service: &Service, task: &Task) -> bool {
     task.spec_version == service.spec_version
         || (*task.spec == *template_of(service)
             && task.host_ports == host_ports(service)
-            && !lacks_ingress_address(draft, service, task))
-}
-
-fn lacks_ingress_address(draft: &Draft<'_>, service: &Service, task: &Task) -> bool {
-    let Some(ingress) = draft.state.ingress_network() else { return false };
-    task.status.state > TaskState::New
-        && needs_ingress_address(&draft.state, service)
-        && !task.networks_attachments.iter().any(|attachment| attachment.network_id == ingress.network.id)
+            && !lacks_ingress_address(&draft.state, service, task))
 }
 
 /// The tasks of the slot that this update created.

@@ -102,6 +102,15 @@ impl Field {
         self.placements += 1;
     }
 
+    /// Counts a task that could have no other node.
+    pub fn count(&mut self, node: &NodeId, needs: &Requirements) {
+        if let Some(place) = self.place_of(node) {
+            let before = self.spare[place].active;
+            self.take(place, needs);
+            self.reorder(place, before);
+        }
+    }
+
     /// Moves a node to its new position in the order. `total_before` is the number of tasks by which it was
     /// last sorted.
     pub fn reorder(&mut self, place: usize, total_before: u32) {

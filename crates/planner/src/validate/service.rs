@@ -1,6 +1,6 @@
 //! Checks of services.
 
-use super::{Invalid, check_dns_name, job, spec};
+use super::{Invalid, check_dns_name, handover, job, spec};
 use crate::allocator::{is_of_node, network_of};
 use crate::constraint::Constraints;
 use crate::find;
@@ -33,6 +33,7 @@ pub fn service_spec(
     check_mode(wanted.mode)?;
     check_labels(&wanted)?;
     job::check(state, &mut wanted)?;
+    handover::check(state, &mut wanted)?;
     // The networks stay where the client gave them, beside the template or in it, because it looks for them
     // there.
     wanted.networks = wanted.networks.filter(|networks| !networks.is_empty());

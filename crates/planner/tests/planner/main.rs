@@ -1,6 +1,7 @@
 //! Tests of the crate's public interface: whole clusters in memory, with agents that only pretend to run
 //! containers.
 
+mod handover;
 mod jobs;
 mod networks;
 mod reference;

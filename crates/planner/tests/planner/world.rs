@@ -224,7 +224,11 @@ impl World {
             let node = self.state.node(&task.node_id);
             // A node that came back still runs replaced containers until its agent learns about it.
             let replaced = task.desired_state > TaskState::Complete;
-            start_first || replaced || node.is_none_or(|node| node.spec.availability == Availability::Drain)
+            let takes_state = task.spec.handover.state.is_some();
+            start_first
+                || takes_state
+                || replaced
+                || node.is_none_or(|node| node.spec.availability == Availability::Drain)
         })
     }
 
@@ -237,8 +241,11 @@ impl World {
                 "{} is oversubscribed",
                 node.id
             );
+            // The tasks of a berth have its ports together.
+            let heirs = self.state.tasks_of_node(&node.id).filter(|task| task.inherited_berth.is_some());
+            let most = 1 + heirs.filter(|task| !task.status.state.is_terminal()).count();
             assert!(
-                load.host_ports.values().all(|count| *count == 1),
+                load.host_ports.values().all(|count| *count as usize <= most),
                 "two tasks have one port on {}",
                 node.id
             );
@@ -246,14 +253,14 @@ impl World {
     }
 
     fn check_addresses(&self) {
-        let mut taken = BTreeSet::new();
-        let tasks = self.state.tasks().iter().filter(|task| !task.status.state.is_terminal());
-        for attachment in tasks.flat_map(|task| &task.networks_attachments) {
-            for address in &attachment.addresses {
-                assert!(
-                    taken.insert((attachment.network_id.clone(), address.clone())),
-                    "{address} was given twice"
-                );
+        let mut taken = BTreeMap::new();
+        for task in self.state.tasks().iter().filter(|task| !task.status.state.is_terminal()) {
+            let owner = (task.berth().unwrap_or(&task.id), &task.node_id);
+            for attachment in &task.networks_attachments {
+                for address in &attachment.addresses {
+                    let first = taken.entry((&attachment.network_id, address)).or_insert(owner);
+                    assert_eq!(*first, owner, "{address} was given twice");
+                }
             }
         }
     }
