@@ -4,7 +4,7 @@
 //! `container` and `files` are pure: they turn a task into a request to the engine. `controller` drives the
 //! container of one task, and finds it by its label after a restart. `hooks` runs programs in it at its start and
 //! end. `describe` makes the node's description. `resident` calls the warm containers of jobs, and `run_logs` keeps the
-//! output of their runs.
+//! output of their runs. `handover` brings the state of a program to its successor.
 
 mod container;
 mod controller;
@@ -13,6 +13,7 @@ mod figure;
 mod files;
 mod functions;
 pub(crate) mod generic;
+mod handover;
 mod hooks;
 mod listening;
 mod resident;
@@ -238,6 +239,7 @@ impl Executor for NodeExecutor {
                 );
             }
         }
+        handover::sweep(&self.engine).await;
     }
 
     async fn logs(&self, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError> {

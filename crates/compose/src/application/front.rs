@@ -1,12 +1,13 @@
 //! The key `x-gantry` of a service says what the front door needs: `host`, `port` and so on. Each becomes the label
 //! `gantry.http.KEY`. Those below `autoscale` become the labels `gantry.scale.KEY` of the scaler, and those below `function`
 //! the labels `gantry.function.KEY`. `schedule`, and the keys below `job`, become the labels `gantry.job.KEY`.
+//! `sockets` and `handover` become `gantry.sockets` and `gantry.handover`.
 
 use super::{Notes, Subject, service_name};
 use crate::tree::{Node, Value};
 use gantry_model::front::{SCALE_PREFIX, all_labels};
 use gantry_model::service::ServiceSpec;
-use gantry_model::{function, job};
+use gantry_model::{function, handover, job};
 use std::collections::BTreeMap;
 
 const KEY: &str = "x-gantry";
@@ -33,6 +34,14 @@ pub fn labels(subject: &Subject<'_>, notes: &mut Notes) -> BTreeMap<String, Stri
                     add(format!("{}{more}", function::LABEL), &format!("function.{name}"), node);
                 }
             }
+            ("handover", Value::Map(below)) => {
+                for (name, node) in below.iter() {
+                    let more = if name.as_ref() == "ask" { String::new() } else { format!(".{name}") };
+                    add(format!("{}{more}", handover::LABEL), &format!("handover.{name}"), node);
+                }
+            }
+            ("handover", _) => add(handover::LABEL.to_owned(), key, node),
+            ("sockets", _) => add(handover::SOCKETS_LABEL.to_owned(), key, node),
             ("job", Value::Map(below)) => {
                 for (name, node) in below.iter() {
                     add(job_label(name), &format!("job.{name}"), node);
@@ -60,12 +69,15 @@ pub fn check(subject: &Subject<'_>, spec: &ServiceSpec, notes: &mut Notes) {
     if let Err(why) = job::JobSpec::of(spec) {
         notes.refuse(subject.path(KEY), why);
     }
+    if let Err(why) = handover::Handover::of(spec) {
+        notes.refuse(subject.path(KEY), why);
+    }
     let Some(Value::Map(entries)) = subject.service.extensions.0.get(KEY).map(|node| &node.value) else {
         return;
     };
     let has = |key: &str| all_labels(spec).any(|(label, _)| label.strip_prefix("gantry.http.") == Some(key));
     for (key, _) in entries.iter().filter(|(key, _)| has(key.as_ref()) && !has("host")) {
-        let why = "without a host there are only schedule, singleton, job, autoscale and function; the other settings of a job stand below job";
+        let why = "without a host there are only schedule, singleton, job, autoscale, function, sockets and handover; the other settings of a job stand below job";
         notes.refuse(subject.path(&format!("{KEY}.{key}")), why);
     }
 }

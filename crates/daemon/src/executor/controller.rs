@@ -3,7 +3,7 @@
 use super::container::{
     self, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError,
 };
-use super::{OwnNetworks, RunLogs, find, functions, hooks, listening};
+use super::{OwnNetworks, RunLogs, find, functions, handover, hooks, listening};
 use crate::pull::Puller;
 use crate::telemetry::span::{self, Place, step};
 use futures_util::StreamExt;
@@ -398,6 +398,7 @@ impl Controller {
         if !share.is_empty() {
             request.spec.reserved_devices = super::generic::devices(share, &self.engine.devices());
         }
+        handover::complete(&mut request.spec, &self.context.task);
         Ok(request)
     }
 
@@ -450,6 +451,7 @@ impl Controller {
             // An earlier daemon has started it. If it ends just now, another start would do its work twice.
             return Ok(());
         }
+        handover::announce(&self.engine, &view).await?;
         match self.engine.containers.start(view.id.as_str()).await {
             Ok(()) => {
                 let hooks = self.hooks().map_or(&[][..], |hooks| &hooks.post_start);
@@ -465,7 +467,23 @@ impl Controller {
             // Nobody is sent to it, and it may have done its work already.
             return Ok(());
         }
+        if let Some(transfer) = &task.spec.handover.state
+            && step("take over", &[], handover::attend(&self.engine, &view, transfer)).await?
+        {
+            // Nobody else has the state now, so it serves whatever its health check will say.
+            return Ok(());
+        }
         step("wait until it serves", &[], self.serving(view.id.as_str())).await
+    }
+
+    /// Removes the container, and what only it has needed.
+    async fn erase(&self, view: &ContainerView) -> Result<(), TaskError> {
+        let options = RemoveOptions { force: true, volumes: true, link: false };
+        match self.engine.containers.remove(view.id.as_str(), options).await {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
+            _ => handover::release(&self.engine, view).await,
+        }
+        Ok(())
     }
 
     async fn serving(&self, id: &str) -> Result<(), TaskError> {
@@ -532,6 +550,7 @@ impl TaskController for Controller {
         drop(self.creating.lock().await);
         let Some(view) = self.view() else { return Ok(()) };
         self.close(&view).await;
+        handover::withdraw(&self.engine, &view).await;
         if let Some(hooks) = self.hooks().filter(|hooks| !hooks.pre_stop.is_empty())
             && view.state.status == ContainerStatus::Running
             && !self.said_goodbye.swap(true, Ordering::Relaxed)
@@ -541,6 +560,11 @@ impl TaskController for Controller {
         }
         let stopped = self.engine.containers.stop(view.id.as_str(), None, None).await;
         self.return_name().await;
+        // A berth is kept for a container that has never run, and the managers give its addresses to others now.
+        let is_awaited = |view: &ContainerView| view.spec.berth.is_some() && view.state.started_at.is_none();
+        if let Some(view) = self.view().filter(is_awaited) {
+            return self.erase(&view).await;
+        }
         match stopped {
             Ok(()) => Ok(()),
             Err(error) if matches!(error.kind(), ErrorKind::NotModified | ErrorKind::NotFound) => Ok(()),
@@ -552,12 +576,7 @@ impl TaskController for Controller {
         self.stop().await?;
         let Some(view) = self.view() else { return Ok(()) };
         self.run_logs.keep(&self.engine, &view).await;
-        let options = RemoveOptions { force: true, volumes: true, link: false };
-        match self.engine.containers.remove(view.id.as_str(), options).await {
-            Ok(()) => Ok(()),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(failed(error)),
-        }
+        self.erase(&view).await
     }
 
     fn was_interrupted(&self) -> bool {

@@ -208,7 +208,7 @@ impl Output {
 }
 
 /// Sends a request inside the network of a process, and waits for the end of the answer.
-async fn post(pid: i32, port: u16, path: &str, message: String) -> io::Result<StatusCode> {
+pub(super) async fn post(pid: i32, port: u16, path: &str, message: String) -> io::Result<StatusCode> {
     let stream = TokioIo::new(connect(pid, port).await?);
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;

@@ -147,6 +147,7 @@ fn front_complaints(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
             && !key.starts_with("gantry.http.")
             && !key.starts_with(front::SCALE_PREFIX)
             && !function::is_label(key)
+            && !gantry_model::handover::is_label(key)
             && !key.starts_with(job::PREFIX)
             && *key != job::SINGLETON_LABEL
     };
