@@ -9,6 +9,7 @@ pub mod day;
 pub mod dockerd;
 pub mod engine;
 pub mod functions;
+pub mod handover;
 pub mod images;
 pub mod jobs;
 pub mod memory;

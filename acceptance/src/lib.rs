@@ -18,6 +18,7 @@ pub mod newest;
 pub mod nodes;
 pub mod packages;
 pub mod pen;
+pub mod players;
 pub mod plugin;
 pub mod private_registry;
 pub mod programs;

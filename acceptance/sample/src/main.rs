@@ -1,10 +1,11 @@
 //! `sample-server`: reports its own identity and the client that it sees. The image of the demo contains it,
 //! and the tests use it as a probe.
 //!
-//! It uses only the standard library and is linked statically, so this one file is the whole image.
+//! It is linked statically, so this one file is the whole image.
 
 mod client;
 mod dns;
+mod game;
 mod load;
 mod server;
 mod work;
@@ -12,6 +13,7 @@ mod work;
 use std::process::ExitCode;
 
 const USAGE: &str = "sample-server [serve [PORT]]            HTTP and UDP echo on PORT (default 80)
+sample-server game                      a counter and WebSockets that go on through an update
 sample-server get URL [COUNT]           one line for each answer
 sample-server udp ADDRESS:PORT TEXT [COUNT]
 sample-server dns NAME [SERVER[:PORT]]  addresses, one a line
@@ -26,6 +28,7 @@ fn main() -> ExitCode {
     let outcome = match words.as_slice() {
         [] | ["serve"] => server::serve(80),
         ["serve", port] => number(port).and_then(|p| server::serve(u16::try_from(p).unwrap_or(80))),
+        ["game"] => game::serve().map_err(|e| format!("game: {e}")),
         ["get", url] => client::get(url, 1),
         ["get", url, count] => number(count).and_then(|n| client::get(url, n)),
         ["udp", address, text] => client::udp(address, text, 1),

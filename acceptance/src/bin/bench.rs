@@ -2,8 +2,8 @@
 //! fail for being slow.
 
 use acceptance::bench::{
-    applications, build, burst, day, engine, functions, images, jobs, memory, network, plugins, rootless,
-    router, runtime, services, starts, switching, syslog,
+    applications, build, burst, day, engine, functions, handover, images, jobs, memory, network, plugins,
+    rootless, router, runtime, services, starts, switching, syslog,
 };
 use std::process::ExitCode;
 
@@ -21,6 +21,7 @@ const ALL: &[Bench] = &[
     ("memory", memory::run),
     ("router", router::run),
     ("functions", functions::run),
+    ("handover", handover::run),
     ("day", day::run),
     ("jobs", jobs::run),
     ("resting", jobs::resting),

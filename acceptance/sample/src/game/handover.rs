@@ -1,0 +1,144 @@
+//! Both sides of a hand-over (docs/handover.md). The state goes through a unix socket, because descriptors can go along there.
+//!
+//! The stream has the counter and the number of clients. Batches of clients follow: the length of their records, with their
+//! descriptors attached, and then the records.
+
+use super::World;
+use super::client::Client;
+use rustix::net::{self, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind, IoSlice, IoSliceMut, Read, Write};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// The most descriptors in one message (unix(7), SCM_MAX_FD).
+const BATCH: usize = 253;
+/// How long the old program waits by itself. Gantry gives up sooner, unless its daemon is dead.
+const PATIENCE: Duration = Duration::from_secs(15);
+/// How often it looks for the outcome meanwhile.
+const LOOK: Duration = Duration::from_millis(10);
+/// The number of moves of a client that is no player.
+const NO_PLAYER: u64 = u64::MAX;
+
+fn is_taken(folder: &Path) -> bool {
+    fs::read_link(folder.join("outcome")).is_ok_and(|outcome| outcome == Path::new("taken"))
+}
+
+/// The new side: the world of the predecessor, or a new one. `adopt` is called for each client.
+pub fn take(adopt: impl Fn(&Client) -> io::Result<()>) -> io::Result<World> {
+    let folder = std::env::var_os("GANTRY_HANDOVER").map(PathBuf::from);
+    // After `docker restart` the hand-over is long over.
+    let Some(folder) = folder.filter(|folder| folder.exists() && !is_taken(folder)) else {
+        return Ok(World::default());
+    };
+    let listener = UnixListener::bind(folder.join("socket"))?;
+    fs::set_permissions(folder.join("socket"), Permissions::from_mode(0o666))?;
+    trouble("ready");
+    File::create(folder.join("ready"))?;
+    let (stream, _) = listener.accept()?;
+    let world = receive(&stream)?;
+    world.clients.values().try_for_each(adopt)?;
+    trouble("taken");
+    // This fails if somebody has given up. Then the clients belong to the old program, and must not be touched.
+    symlink("taken", folder.join("outcome"))?;
+    Ok(world)
+}
+
+/// For tests: with `CRASH_BEFORE=taken` the program ends there, and with `WAIT_BEFORE=taken` it waits for the file /tmp/go.
+fn trouble(step: &str) {
+    let is_at = |name: &str| std::env::var(name).is_ok_and(|wanted| wanted == step);
+    if is_at("CRASH_BEFORE") {
+        std::process::exit(3);
+    }
+    while is_at("WAIT_BEFORE") && !Path::new("/tmp/go").exists() {
+        std::thread::sleep(LOOK);
+    }
+}
+
+/// The old side. Returns whether the successor has taken the world. If not, this program goes on as if nothing had happened.
+pub fn give(world: &World) -> bool {
+    let Ok(folder) = fs::canonicalize("/run/handover/next") else { return false };
+    // `next` leads to the program's own hand-over until there is a successor.
+    if !folder.join("ready").exists() || folder.join("outcome").is_symlink() {
+        return false;
+    }
+    if let Err(error) = send_and_wait(world, &folder) {
+        eprintln!("sample-server: hand over: {error}");
+    }
+    // If this fails, there is an outcome already.
+    let _ = symlink("kept", folder.join("outcome"));
+    is_taken(&folder)
+}
+
+fn send_and_wait(world: &World, folder: &Path) -> io::Result<()> {
+    let mut stream = UnixStream::connect(folder.join("socket"))?;
+    stream.set_write_timeout(Some(Duration::from_secs(1)))?;
+    stream.set_read_timeout(Some(LOOK))?;
+    let clients: Vec<&Client> = world.clients.values().collect();
+    stream.write_all(&[world.counter, clients.len() as u64].map(u64::to_le_bytes).concat())?;
+    clients.chunks(BATCH).try_for_each(|batch| send_batch(&stream, batch))?;
+    File::create(folder.join("done"))?;
+    let begun = Instant::now();
+    while folder.exists() && !folder.join("outcome").is_symlink() && begun.elapsed() < PATIENCE {
+        // The successor closes the stream when it has the world, or when it dies.
+        match stream.read(&mut [0]) {
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+            other => return other.map(drop),
+        }
+    }
+    Ok(())
+}
+
+fn send_batch(mut stream: &UnixStream, batch: &[&Client]) -> io::Result<()> {
+    let mut records = Vec::new();
+    for client in batch {
+        records.extend_from_slice(&client.moves.unwrap_or(NO_PLAYER).to_le_bytes());
+        records.extend_from_slice(&(client.input.len() as u64).to_le_bytes());
+        records.extend_from_slice(&client.input);
+    }
+    let fds: Vec<BorrowedFd<'_>> = batch.iter().map(|client| client.stream.as_fd()).collect();
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(BATCH))];
+    let mut attached = SendAncillaryBuffer::new(&mut space);
+    attached.push(SendAncillaryMessage::ScmRights(&fds));
+    let length = (records.len() as u64).to_le_bytes();
+    net::sendmsg(stream, &[IoSlice::new(&length)], &mut attached, SendFlags::NOSIGNAL)?;
+    stream.write_all(&records)
+}
+
+fn receive(mut stream: &UnixStream) -> io::Result<World> {
+    let (counter, count) = (number(&mut stream)?, number(&mut stream)? as usize);
+    let mut world = World { counter, ..World::default() };
+    world.clients.reserve(count);
+    while world.clients.len() < count {
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(BATCH))];
+        let (mut attached, mut length) = (RecvAncillaryBuffer::new(&mut space), [0; 8]);
+        let flags = RecvFlags::CMSG_CLOEXEC | RecvFlags::WAITALL;
+        net::recvmsg(stream, &mut [IoSliceMut::new(&mut length)], &mut attached, flags)?;
+        let Some(RecvAncillaryMessage::ScmRights(fds)) = attached.drain().next() else {
+            return Err(io::Error::other("the old program has sent too few clients"));
+        };
+        let records = bytes(&mut stream, u64::from_le_bytes(length))?;
+        let mut rest = &records[..];
+        for fd in fds {
+            let (moves, length) = (number(&mut rest)?, number(&mut rest)?);
+            let (moves, input) = ((moves != NO_PLAYER).then_some(moves), bytes(&mut rest, length)?);
+            world.clients.insert(fd.as_raw_fd(), Client { stream: fd.into(), moves, input });
+        }
+    }
+    Ok(world)
+}
+
+fn number(from: &mut impl Read) -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    from.read_exact(&mut bytes).map(|()| u64::from_le_bytes(bytes))
+}
+
+fn bytes(from: &mut impl Read, length: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; length as usize];
+    from.read_exact(&mut bytes).map(|()| bytes)
+}
