@@ -10,6 +10,10 @@ mod rpc;
 use std::{
     ffi::OsString,
     fs, io,
+    os::{
+        fd::{AsRawFd, OwnedFd},
+        unix::fs::MetadataExt,
+    },
     path::{Path, PathBuf},
     process::Command,
 };
@@ -99,7 +103,7 @@ fn add(list: &mut Vec<OsString>, name: &str, value: impl Into<OsString>) {
 }
 
 impl Settings {
-    fn common(&self, command: &str, spec: &Spec, root: &Path) -> Vec<OsString> {
+    fn common(&self, command: &str, root: &Path) -> Vec<OsString> {
         let mut list = vec![OsString::from(command)];
         add(&mut list, "--images-dir", &self.images);
         add(&mut list, "--work-dir", self.work.as_ref().unwrap_or(&self.images));
@@ -113,10 +117,6 @@ impl Settings {
             add(&mut list, "--empty-ns", if name == "network" { "net" } else { name });
         }
         list.extend(self.more.iter().cloned());
-        // A namespace of another container is neither frozen nor made anew.
-        if let Some(path) = joined_network(spec) {
-            list.extend(external_network(command, path));
-        }
         list
     }
 
@@ -130,7 +130,13 @@ impl Settings {
         freezer: Option<&Path>,
         groups: &[(String, PathBuf)],
     ) -> Vec<OsString> {
-        let mut list = self.common(command, spec, root);
+        let mut list = self.common(command, root);
+        // A namespace of another container is neither frozen nor made anew. The process has it, even if its path is gone.
+        if let Some(joined) =
+            joined_network(spec).and_then(|_| fs::metadata(format!("/proc/{pid}/ns/net")).ok())
+        {
+            add(&mut list, "--external", format!("net[{}]:{NETWORK}", joined.ino()));
+        }
         add(&mut list, "--tree", pid.to_string());
         if let Some(folder) = freezer {
             add(&mut list, "--freeze-cgroup", folder);
@@ -157,7 +163,7 @@ impl Settings {
         null: &Path,
         groups: &[(String, PathBuf)],
     ) -> Result<Vec<OsString>> {
-        let mut list = self.common("restore", spec, root);
+        let mut list = self.common("restore", root);
         list.push("--restore-detached".into());
         add(&mut list, "--pidfile", pid_file);
         add(&mut list, "--cgroup-root", cgroup);
@@ -292,16 +298,16 @@ fn joined_network(spec: &Spec) -> Option<&Path> {
     network.find_map(|namespace| namespace.path.as_deref())
 }
 
-fn external_network(command: &str, path: &Path) -> Vec<OsString> {
-    use std::os::unix::fs::MetadataExt;
-    let mut list = Vec::new();
-    match fs::metadata(path) {
-        Ok(metadata) if command != "restore" => {
-            add(&mut list, "--external", format!("net[{}]:extRootNetNS", metadata.ino()));
-        }
-        _ => add(&mut list, "--join-ns", format!("net:{}", path.display())),
-    }
-    list
+/// The name of a joined network namespace in the images, as with runc.
+const NETWORK: &str = "extRootNetNS";
+
+/// Opens the network namespace that a container joins, so that criu inherits it. Returns the arguments that tell criu so.
+pub fn inherit_network(spec: &Spec) -> Result<Option<(OwnedFd, [OsString; 2])>> {
+    let Some(path) = joined_network(spec) else { return Ok(None) };
+    let open = rustix::fs::open(path, rustix::fs::OFlags::RDONLY, rustix::fs::Mode::empty());
+    let fd = open.act(|| format!("open network namespace {}", path.display()))?;
+    let arguments = ["--inherit-fd".into(), format!("fd[{}]:{NETWORK}", fd.as_raw_fd()).into()];
+    Ok(Some((fd, arguments)))
 }
 
 /// The folder through which criu stops all processes at once.

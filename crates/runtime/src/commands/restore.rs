@@ -235,8 +235,10 @@ fn carry_out(
     // A folder that a killed command left behind would make criu fail.
     let _ = fs::remove_file(&pid_file);
     let groups = criu::group_mounts(spec, &place.group);
-    let arguments =
+    let mut arguments =
         options.settings.restore(spec, &options.bundle, root, &place.path, &pid_file, &null.0, &groups)?;
+    let network = criu::inherit_network(spec)?;
+    arguments.extend(network.iter().flat_map(|(_, words)| words.clone()));
     let terminal = options.terminal(spec)?;
     if terminal || place.scope.is_some() {
         let before = |criu| if place.scope.is_some() { place.make(id, spec, Some(criu)) } else { Ok(()) };

@@ -192,13 +192,6 @@ impl Request {
                 root.bytes(2, bytes);
                 self.options.bytes(25, &root.0);
             }
-            "--join-ns" => {
-                let (kind, path) = split(b':');
-                let mut joined = Message::default();
-                joined.bytes(1, kind);
-                joined.bytes(2, path);
-                self.options.bytes(39, &joined.0);
-            }
             // `fd[N]:KEY`
             "--inherit-fd" => {
                 let (fd, key) = split(b':');
