@@ -8,11 +8,15 @@ use std::rc::Rc;
 
 /// The keys of a type and of everything in it, in the form `Outer.Inner`. The keys of maps are `*`. The
 /// argument reads the type. A type that uses [`beside!`](crate::beside) has one such function for each part.
-pub fn fields<T>(read: impl FnOnce(Fields) -> Result<T, Error>) -> Vec<String> {
-    let found = Rc::default();
-    // The result does not matter, only the keys.
-    let _ = read(Fields { path: String::new(), found: Rc::clone(&found) });
-    found.take()
+pub fn fields<T>(read: impl Fn(Fields) -> Result<T, Error>) -> Vec<String> {
+    let source = Fields { path: String::new(), found: Rc::default(), refused: Rc::default() };
+    // A key that takes no empty value ends the reading. Then it begins again without that key.
+    loop {
+        let before = source.refused.borrow().len();
+        if read(source.clone()).is_ok() || source.refused.borrow().len() == before {
+            return source.found.take();
+        }
+    }
 }
 
 /// The name for the keys of a map.
@@ -23,12 +27,14 @@ const ANY: [&str; 1] = ["*"];
 pub struct Fields {
     path: String,
     found: Rc<RefCell<Vec<String>>>,
+    /// Keys whose values could not be read.
+    refused: Rc<RefCell<Vec<String>>>,
 }
 
 impl Fields {
     fn below(&self, key: &str) -> Self {
         let path = if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) };
-        Self { path, found: Rc::clone(&self.found) }
+        Self { path, ..self.clone() }
     }
 
     /// Records a key that contains no others.
@@ -133,14 +139,22 @@ impl<'de> MapAccess<'de> for Keys {
     type Error = Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
-        let Some(key) = self.left.next() else { return Ok(None) };
+        let is_open = |key: &&&str| !self.of.refused.borrow().contains(&self.of.below(key).path);
+        let Some(key) = self.left.find(is_open) else { return Ok(None) };
         self.key = key;
         seed.deserialize(StrDeserializer::new(key)).map(Some)
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
-        seed.deserialize(self.of.below(self.key))
-            .map_err(|error| Error::custom(format!("{}: {error}", self.key)))
+        let (source, before) = (self.of.below(self.key), self.of.refused.borrow().len());
+        seed.deserialize(source.clone()).map_err(|error| {
+            let mut refused = source.refused.borrow_mut();
+            // Only the innermost key is left out.
+            if refused.len() == before {
+                refused.push(source.path.clone());
+            }
+            Error::custom(format!("{}: {error}", self.key))
+        })
     }
 }
 
@@ -158,6 +172,7 @@ mod tests {
             "ContainerSpec.Mounts.BindOptions.Propagation",
             "ContainerSpec.Labels.*",
             "Networks.Target",
+            "GantryHandover.State.Ask",
         ] {
             assert!(found.iter().any(|path| path == key), "{key} in {found:?}");
         }
