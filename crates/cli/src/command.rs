@@ -15,6 +15,7 @@ pub mod inspect;
 pub mod job;
 pub mod manual;
 pub mod migrate;
+pub mod move_task;
 pub mod network;
 pub mod node;
 pub mod panel;
@@ -74,6 +75,8 @@ pub enum Command {
     Doctor(doctor::Arguments),
     /// Take over what Docker runs on this machine, or give it back
     Migrate(migrate::Arguments),
+    /// Move a running task to another node, with its memory
+    Move(move_task::Arguments),
     /// Show the cluster in a browser
     Panel(panel::Arguments),
     /// A cluster of real nodes on this machine, to try things out
@@ -195,6 +198,7 @@ impl Command {
             Command::Up(arguments) => arguments.run(context).await,
             Command::Down(arguments) => arguments.run(context).await,
             Command::Deploy(arguments) => deploy::run(arguments, context).await,
+            Command::Move(arguments) => move_task::run(arguments, context).await,
             Command::Releases(arguments) => arguments.run(context).await,
             Command::Rollback(arguments) => arguments.run(context).await,
             Command::Compose(arguments) => compose::run(*arguments, context).await,

@@ -15,7 +15,8 @@ use crate::manager::Manager;
 use crate::raft::store::ProposeError;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{Scale, Service};
-use gantry_planner::{Change, Object, Refusal, State};
+use gantry_planner::validate::Invalid;
+use gantry_planner::{Change, Object, Refusal, State, moving};
 use request::{Reply, Request};
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +55,12 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
         Request::CreateConfig { spec } => data::create_config(manager, spec).await,
         Request::UpdateConfig { id, version, spec } => data::update_config(manager, &id, version, spec).await,
         Request::RemoveConfig { id } => data::remove_config(manager, &id).await,
+        Request::BeginMove { task, node, fresh } => {
+            change(manager, |state| moving::begin(state, &task, &node, fresh.clone(), manager.store.now()))
+                .await
+        }
+        Request::FinishMove { task } => change(manager, |state| moving::finish(state, &task)).await,
+        Request::GiveUpMove { task } => change(manager, |state| moving::give_up(state, &task)).await,
         Request::Attach(request) => attachments::attach(manager, request).await,
         Request::Detach { node, task } => attachments::detach(manager, &node, task).await,
         Request::Read => manager.store.confirm().await.map(|()| Reply::Done),
@@ -89,6 +96,11 @@ pub(crate) async fn commit<T>(
     Err(last)
 }
 
+/// Commits changes that need no other reply.
+async fn change(manager: &Manager, plan: impl Fn(&State) -> Result<Vec<Change>, Invalid>) -> Result<Reply> {
+    commit(manager, |state| Ok((plan(state)?, Reply::Done))).await
+}
+
 /// Changes what the scaler wants of a service.
 pub async fn scale(manager: &Manager, id: &ServiceId, scale: Option<Scale>) -> Result<()> {
     commit(manager, |state| {
@@ -103,6 +115,6 @@ pub async fn scale(manager: &Manager, id: &ServiceId, scale: Option<Scale>) -> R
 }
 
 /// Seventeen random bytes for an id.
-fn random() -> Result<[u8; 17]> {
+pub(crate) fn random() -> Result<[u8; 17]> {
     crate::identity::random().map_err(|e| Error::trouble("make an id", &e))
 }

@@ -18,6 +18,7 @@ mod deploy;
 mod live;
 
 pub use access::Access;
+pub(crate) use api::ask;
 
 use crate::daemon::Daemon;
 use crate::http::{ApiError, Json, Reply, stream};

@@ -15,6 +15,7 @@ mod hosts;
 mod images;
 mod jobs;
 mod migration;
+mod moves;
 mod networks;
 mod nodes;
 mod panel;
@@ -60,6 +61,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(collection::routes())
         .merge(services::routes())
         .merge(tasks::routes())
+        .merge(moves::routes())
         .merge(jobs::routes())
         .merge(hosts::routes())
         .merge(secrets::routes())

@@ -234,6 +234,8 @@ pub struct Settings {
     pub init: bool,
     /// Static executable for `--init`.
     pub init_path: Option<PathBuf>,
+    /// The executable of criu.
+    pub criu: PathBuf,
     /// Seconds between stop signal and SIGKILL.
     pub stop_timeout: Option<u64>,
     /// Size of /dev/shm in bytes.
@@ -311,6 +313,7 @@ impl Default for Settings {
             log_opts: BTreeMap::new(),
             init: false,
             init_path: None,
+            criu: PathBuf::from("criu"),
             stop_timeout: None,
             default_shm_size: None,
             device_folders: Vec::new(),
@@ -456,6 +459,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
             settings.log_opts.insert(key.to_owned(), option.to_owned());
         }
         "init" => settings.init = flag(name, value)?,
+        "criu" => settings.criu = value.into(),
         "init-path" => settings.init_path = Some(value.into()),
         "stop-timeout" => settings.stop_timeout = Some(number(name, value, "seconds")?),
         "default-shm-size" => settings.default_shm_size = Some(bytes(name, value)?),

@@ -38,6 +38,8 @@ pub struct EngineConfig {
     pub default_runtime: String,
     /// Static executable for `--init`; `None`: `gantry-runtime init`.
     pub init_binary: Option<PathBuf>,
+    /// The executable of criu, for moves.
+    pub criu: PathBuf,
     /// Whether containers get an init process by default.
     pub default_init: bool,
     /// Parent cgroup of all containers.
@@ -103,6 +105,7 @@ impl EngineConfig {
             runtimes: BTreeMap::from([(OWN_RUNTIME.to_owned(), own)]),
             default_runtime: OWN_RUNTIME.to_owned(),
             init_binary: None,
+            criu: PathBuf::from("criu"),
             default_init: false,
             cgroup_parent: "gantry".to_owned(),
             default_log_driver: "json-file".to_owned(),

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `create`, `launch`, `lifecycle`, `control`, `remove` | the life of a container, in this order |
 //! | `import` | a container that another engine has made |
+//! | `moving` | a running container that goes to another engine |
 //! | `reopen` | what a new engine does with the containers of a dead one |
 //! | `transient` | processes on a root file system that do not belong to a container |
 //! | `network`, `addresses`, `links`, `berths` | their networks |
@@ -30,6 +31,7 @@ mod lifecycle;
 mod links;
 mod merge;
 mod mounts;
+mod moving;
 mod network;
 mod observe;
 mod places;

@@ -150,6 +150,9 @@ pub struct Task {
     /// The berth of its predecessor, if it shares that one's addresses, ports and sockets.
     #[serde(rename = "GantryInheritedBerth", skip_serializing_if = "Option::is_none")]
     pub inherited_berth: Option<TaskId>,
+    /// The task on another node whose memory and addresses it gets.
+    #[serde(rename = "GantryMovedFrom", skip_serializing_if = "Option::is_none")]
+    pub moved_from: Option<Box<Origin>>,
     /// The generic resources of its node that it has until it ends.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub assigned_generic_resources: Vec<GenericResource>,
@@ -207,6 +210,17 @@ impl Task {
             slot => format!("{service_name}.{slot}.{id}"),
         }
     }
+}
+
+/// The task from which another one has moved.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Origin {
+    /// Its id.
+    #[serde(rename = "TaskID")]
+    pub task: TaskId,
+    /// The host name of its container, which the program still knows.
+    pub hostname: String,
 }
 
 /// The observed status of a task.

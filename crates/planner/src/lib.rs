@@ -12,6 +12,7 @@
 //! | [`schedule`] | times by the clock |
 //! | [`job`] | the runs of jobs |
 //! | [`lease`], [`clock`] | when a singleton has certainly stopped; what time it is when clocks differ |
+//! | [`moving`] | a running task goes to another node |
 //! | [`silence`] | whether a silent node is dead |
 //! | [`validate`] | checks of what clients send |
 
@@ -28,6 +29,7 @@ pub mod index;
 pub mod init;
 pub mod job;
 pub mod lease;
+pub mod moving;
 pub mod numbers;
 pub mod object;
 mod orchestrator;

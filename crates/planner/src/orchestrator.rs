@@ -26,6 +26,7 @@ pub fn orchestrate(draft: &mut Draft<'_>, service: &Arc<Service>) {
     if is_transient(&service.spec) {
         return reap::reap_standing(draft, &service.id);
     }
+    crate::moving::tend(draft, &service.id);
     // Validation refuses bad constraints. If there is one nevertheless, no node meets it.
     let Ok(constraints) = Constraints::parse(&service.spec.task_template.placement.constraints) else {
         return;

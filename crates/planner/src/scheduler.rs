@@ -24,6 +24,7 @@ pub(crate) use filter::is_named;
 use crate::allocator::Joining;
 use crate::draft::Draft;
 use crate::lease::predecessor;
+use crate::state::State;
 use crate::table::Handle;
 use field::Field;
 use filter::{Failures, Filter, Requirements, Seen};
@@ -298,6 +299,13 @@ fn in_order(draft: &Draft<'_>, tasks: &mut [Handle]) {
     if !tasks.is_sorted_by(|a, b| is_before(*a, *b).is_lt()) {
         tasks.sort_unstable_by(|a, b| is_before(*a, *b));
     }
+}
+
+/// Why a node can't take another task like this one; `None` if it can.
+pub fn why_not(state: &State, task: &Task, node: &Node) -> Option<String> {
+    let (needs, mut failures) = (Requirements::of(task), Failures::default());
+    failures.count(Filter::ALL.into_iter().find(|filter| !filter.passes(&needs, Seen::new(state, node)))?);
+    Some(failures.explain())
 }
 
 /// Why no node is left: how many nodes each filter rejected.

@@ -17,7 +17,9 @@ mod serve;
 mod stdio;
 mod subject;
 
-pub use config::{LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, RuntimeChoice, WhenFull};
+pub use config::{
+    LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, Restore, RuntimeChoice, WhenFull,
+};
 pub use frame::{Frame, FrameHeader, FrameKind, Subscription};
 pub use report::{ExitStatus, Report};
 pub use serve::Start;

@@ -67,6 +67,24 @@ impl Cluster {
         }
     }
 
+    /// Begins to move a task to a node (`gantry_planner::moving`). Returns the id of the new task.
+    pub async fn begin_move(&self, task: &TaskId, node: &str) -> Result<TaskId> {
+        let fresh = TaskId::from_random(crate::control::random()?);
+        self.write(Request::BeginMove { task: task.clone(), node: node.to_owned(), fresh: fresh.clone() })
+            .await?;
+        Ok(fresh)
+    }
+
+    /// Lets the new task of a move run in place of the old one.
+    pub async fn finish_move(&self, new: &TaskId) -> Result<()> {
+        self.write(Request::FinishMove { task: new.clone() }).await.map(drop)
+    }
+
+    /// Removes the new task of a move. It is an error if the move is finished.
+    pub async fn give_up_move(&self, new: &TaskId) -> Result<()> {
+        self.write(Request::GiveUpMove { task: new.clone() }).await.map(drop)
+    }
+
     /// Removes a service.
     pub async fn remove_service(&self, reference: &str) -> Result<()> {
         let id = find::service(self.state().await?.as_ref(), reference)?.id.clone();

@@ -81,6 +81,18 @@ pub enum Request {
     RemoveConfig {
         id: ConfigId,
     },
+    /// The new task gets the id `fresh`.
+    BeginMove {
+        task: TaskId,
+        node: String,
+        fresh: TaskId,
+    },
+    FinishMove {
+        task: TaskId,
+    },
+    GiveUpMove {
+        task: TaskId,
+    },
     Attach(AttachRequest),
     Detach {
         node: NodeId,

@@ -278,6 +278,7 @@ impl Listed for Task {
             // These are there from the beginning, and stay.
             assigned_generic_resources: _,
             inherited_berth: _,
+            moved_from: _,
             trace: _,
             work: _,
         } = self;

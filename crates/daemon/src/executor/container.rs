@@ -158,7 +158,10 @@ pub fn request(
         spec: Spec {
             image: spec.image.clone(),
             program: program(context, spec, &values)?,
-            hostname: values.expand(&spec.hostname)?,
+            hostname: match &task.moved_from {
+                Some(origin) => origin.hostname.clone(),
+                None => values.expand(&spec.hostname)?,
+            },
             tty: spec.tty,
             open_stdin: spec.open_stdin,
             network: match host.network {

@@ -451,6 +451,13 @@ impl Controller {
             // An earlier daemon has started it. If it ends just now, another start would do its work twice.
             return Ok(());
         }
+        if view.state.status == ContainerStatus::Paused {
+            // An earlier daemon has started it, and a user or a move has frozen it since.
+            return Ok(());
+        }
+        if task.moved_from.is_some() {
+            self.engine.containers.resume(view.id.as_str()).await.map_err(failed)?;
+        }
         handover::announce(&self.engine, &view).await?;
         match self.engine.containers.start(view.id.as_str()).await {
             Ok(()) => {
@@ -549,10 +556,14 @@ impl TaskController for Controller {
     async fn stop(&self) -> Result<(), TaskError> {
         drop(self.creating.lock().await);
         let Some(view) = self.view() else { return Ok(()) };
+        if self.engine.containers.is_held(view.id.as_str()) && view.state.status != ContainerStatus::Exited {
+            // Its twin on another node lives on, so this one must not say goodbye. If this fails, the stop below says why.
+            drop(self.engine.containers.kill(view.id.as_str(), None).await);
+        }
         self.close(&view).await;
         handover::withdraw(&self.engine, &view).await;
         if let Some(hooks) = self.hooks().filter(|hooks| !hooks.pre_stop.is_empty())
-            && view.state.status == ContainerStatus::Running
+            && self.view().is_some_and(|view| view.state.status == ContainerStatus::Running)
             && !self.said_goodbye.swap(true, Ordering::Relaxed)
         {
             let grace = view.spec.program.stop_timeout;

@@ -81,7 +81,7 @@ pub async fn follow(
 }
 
 /// Sends a request to a node, this one or another.
-async fn ask(
+pub(crate) async fn ask(
     daemon: &Daemon,
     node: &str,
     mut request: Request,

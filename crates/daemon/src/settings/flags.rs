@@ -40,6 +40,7 @@ Containers
       --cgroup-parent NAME         Parent cgroup of all containers (default gantry)
       --init                       Give every container an init
       --init-path FILE             Static init to use
+      --criu FILE                  The criu that moves tasks (default: from PATH)
       --default-ulimit NAME=SOFT[:HARD]  Limit of containers that set none, repeatable
       --default-shm-size SIZE      Size of /dev/shm (default 64m)
       --stop-timeout SECONDS       Time between stop signal and SIGKILL (default 10)

@@ -27,6 +27,7 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
     }
     config.default_runtime.clone_from(&settings.default_runtime);
     config.init_binary.clone_from(&settings.init_path);
+    config.criu.clone_from(&settings.criu);
     config.default_init = settings.init;
     config.cgroup_parent.clone_from(&settings.cgroup_parent);
     name.clone_into(&mut config.name);

@@ -163,7 +163,8 @@ impl Containers {
         })?;
         let path = dir.join("config.json");
         std::fs::write(&path, config).map_err(io("write", &path))?;
-        let monitor = self.monitor_config(&record, &dir)?;
+        let mut monitor = self.monitor_config(&record, &dir)?;
+        self.prepare_arrival(&record, &mut monitor)?;
         if record.spec.auto_remove && record.has_run {
             forget_volatile(&record.rootfs.work)?;
         }
@@ -242,6 +243,7 @@ impl Containers {
             console_size: record.spec.console_size,
             log,
             queue: None,
+            restore: None,
             lease: record.spec.leased.then(|| self.context.lease_path()),
             sockets: record.spec.berth.iter().flat_map(|berth| &berth.sockets).map(|_| 1).sum(),
         })

@@ -88,6 +88,7 @@ impl Containers {
         if let Some(launched) = run::find(&dir).await {
             self.found_running(container, launched, was);
             self.repair_networks(container).await;
+            self.resume_in_time(container);
             self.directory.save_soon(container);
             return;
         }
@@ -121,6 +122,8 @@ impl Containers {
     fn found_running(&self, container: &Arc<Container>, launched: Launched, was: ContainerStatus) {
         let path = self.cgroup_of(container);
         let frozen = devices::cgroup(&path).is_ok_and(|cgroup| cgroup.is_frozen());
+        // criu thaws it for a moment while it writes its memory.
+        let frozen = frozen || self.frozen_until(container).is_some();
         {
             let mut record = container.record();
             record.state.status = if frozen { ContainerStatus::Paused } else { ContainerStatus::Running };

@@ -123,6 +123,7 @@ async fn launch(folder: &Folder, record: &Record) -> Result<Launched> {
         log: Some(LogConfig::JsonFile { path: folder.log(), max_size: 1 << 20, max_file: 2 }),
         lease: None,
         sockets: 0,
+        restore: None,
         queue: None,
     };
     spawned.configure(&config).await?;

@@ -251,6 +251,7 @@ impl Processes {
         let config = MonitorConfig {
             lease: None,
             sockets: 0,
+            restore: None,
             queue: None,
             id: exec.id.clone(),
             kind: MonitorKind::Exec { container: container.id.to_string(), process: document },

@@ -3,6 +3,7 @@
 
 use crate::allocator::{network_of, targets};
 use crate::index::is_placed;
+use crate::moving::{arrives, holder};
 use crate::object::ClusterNetwork;
 use crate::scale::sleeps;
 use crate::state::State;
@@ -39,9 +40,10 @@ pub fn serves(state: &State, task: &Task) -> bool {
         && answers(state, &task.node_id)
 }
 
-/// Whether connections are led to a task. One that inherits listening sockets gets them before it runs: they wait there.
+/// Whether connections are led to a task. One that inherits listening sockets gets them before it runs: they wait there. One
+/// that has moved has them already.
 pub fn receives(state: &State, task: &Task) -> bool {
-    let takes_over = task.inherited_berth.is_some()
+    let takes_over = (task.inherited_berth.is_some() || task.moved_from.is_some() && !arrives(task))
         && matches!(task.status.state, TaskState::Ready | TaskState::Starting)
         && task.desired_state <= TaskState::Complete
         && answers(state, &task.node_id);
@@ -92,9 +94,9 @@ fn addresses_in(task: &Task, network: &str) -> Vec<IpAddr> {
 }
 
 /// The addresses of a task in a network, and the address of its node's tunnel endpoint. None before the task
-/// has a node, and after it has ended.
+/// has a node, while another task still has them before a move, and after it has ended.
 fn place_of(state: &State, task: &Task, network: &str) -> Option<(Vec<IpAddr>, IpAddr)> {
-    if !is_placed(task) || task.status.state.is_terminal() {
+    if !is_placed(task) || task.status.state.is_terminal() || holder(state, task).is_some() {
         return None;
     }
     let addresses = addresses_in(task, network);
@@ -112,10 +114,13 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
     let mut services: Vec<Shared<ServiceVip>> = services.map(Shared::from).collect();
     services.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     let taken = names_of_services(&services);
-    let members = state.members_of(id).filter_map(|task| endpoint(state, task, id, &taken));
-    let mut endpoints: Vec<Shared<OverlayEndpoint>> = members.map(Shared::from).collect();
-    endpoints.sort_unstable_by(|a, b| a.addresses.cmp(&b.addresses));
-    endpoints.dedup();
+    // Of tasks with the same addresses, the newest has them: it has moved.
+    let members =
+        state.members_of(id).filter_map(|task| Some((endpoint(state, task, id, &taken)?, task.created_at)));
+    let mut members: Vec<_> = members.collect();
+    members.sort_unstable_by(|(a, older), (b, newer)| a.addresses.cmp(&b.addresses).then(newer.cmp(older)));
+    members.dedup_by(|(a, _), (b, _)| a.addresses == b.addresses);
+    let endpoints: Vec<Shared<OverlayEndpoint>> = members.into_iter().map(|(one, _)| one.into()).collect();
     Some(OverlayNetwork {
         id: NetworkId::parse(id).ok()?,
         name: spec.name.clone(),
@@ -183,12 +188,23 @@ impl<'s> Changes<'s> {
         let others = self.state.members_of(id).filter(|task| renamed && touched(task)).map(AsRef::as_ref);
         // An address stays with the other tasks of a berth when one of them ends.
         let beside = self.tasks.iter().flatten().flatten().flat_map(|task| in_berth_of(self.state, task));
-        let others: Vec<&Task> = others.chain(beside).collect();
+        let others: Vec<&Task> = others.chain(beside).chain(self.moves()).collect();
         let mut next = OverlayNetwork::clone(seen);
         let mut changed = replace(&mut next.services, services, |service| service.name.clone());
         let endpoints = self.endpoints_of(id, &others, &names_of_services(&next.services));
         changed |= replace(&mut next.endpoints, endpoints, |endpoint| endpoint.addresses.clone());
         if changed { next.into() } else { seen.clone() }
+    }
+
+    /// Both tasks of each move in the services that have changed, the newest last. A change of one decides where the other's
+    /// addresses are.
+    fn moves(&self) -> Vec<&Task> {
+        let tasks = self.services.iter().flat_map(|service| self.state.tasks_of_service(service));
+        let pairs =
+            tasks.filter_map(|new| Some([self.state.task(&new.moved_from.as_ref()?.task), Some(new)]));
+        let mut all: Vec<&Task> = pairs.flatten().flatten().map(AsRef::as_ref).collect();
+        all.sort_unstable_by_key(|task| task.created_at);
+        all
     }
 
     /// The services that may have changed in a network, by name. `None` means that the service is no longer

@@ -5,6 +5,7 @@ use super::slot::{SlotKey, by_node, by_number, goal, is_lost, wanted};
 use super::update::is_in_the_way;
 use crate::draft::Draft;
 use crate::index::is_placed;
+use crate::moving::arrives;
 use gantry_model::id::ServiceId;
 use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState};
@@ -17,7 +18,7 @@ type Leaving = HashMap<SlotKey, Vec<Arc<Task>>>;
 /// Tells a waiting task to start once its time has come and no older task of its slot is still stopping.
 pub fn open_gates(draft: &mut Draft<'_>) {
     let mut by_service: BTreeMap<ServiceId, Vec<Arc<Task>>> = BTreeMap::new();
-    for task in draft.state.listed(Some(&draft.state.indexes.gated)) {
+    for task in draft.state.listed(Some(&draft.state.indexes.gated)).filter(|task| !arrives(task)) {
         by_service.entry(task.service_id.clone()).or_default().push(Arc::clone(task));
     }
     for (id, gated) in by_service {

@@ -6,6 +6,7 @@ use super::update;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
 use crate::index::{is_live, is_placed};
+use crate::moving::arrives;
 use crate::status::is_up_to_date;
 use gantry_model::duration::nanos;
 use gantry_model::id::{NodeId, ServiceId};
@@ -116,14 +117,15 @@ pub fn wanted(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete
 }
 
-/// The slots of a service, without the tasks that are to be removed, and without those of runs.
+/// The slots of a service, without the tasks that are to be removed or still arrive, and without those of runs.
 pub fn slots_of(
     draft: &Draft<'_>,
     service: &ServiceId,
     key: fn(&Task) -> SlotKey,
 ) -> BTreeMap<SlotKey, Slot> {
     let mut slots: BTreeMap<SlotKey, Slot> = BTreeMap::new();
-    let counts = |task: &&Arc<Task>| task.desired_state < TaskState::Remove && task.work.is_none();
+    let counts =
+        |task: &&Arc<Task>| task.desired_state < TaskState::Remove && task.work.is_none() && !arrives(task);
     for task in draft.state.tasks_of_service(service).filter(counts) {
         slots.entry(key(task)).or_default().tasks.push(Arc::clone(task));
     }

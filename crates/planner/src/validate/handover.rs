@@ -35,11 +35,11 @@ fn check_kind(wanted: &ServiceSpec, handover: &Handover) -> Result<(), Invalid> 
 }
 
 /// An older worker would start the program without its sockets, and an older manager would forget who shares an address.
-fn check_nodes(state: &State) -> Result<(), Invalid> {
+pub(crate) fn check_nodes(state: &State) -> Result<(), Invalid> {
     let mut described = state.nodes().iter().map(|node| &node.description);
     match described.find(|node| !node.engine.engine_version.is_empty() && !node.engine.knows_handover) {
         Some(old) => Err(Invalid::Precondition(format!(
-            "node {} can't hand over sockets or state: upgrade or remove it first",
+            "node {} knows neither hand-overs nor moves: upgrade or remove it first",
             old.hostname
         ))),
         None => Ok(()),

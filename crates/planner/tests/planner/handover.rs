@@ -111,7 +111,7 @@ fn an_heir_waits_for_room_on_its_node_and_says_so() {
     let old = world.running(&web);
     world.update(&web, |spec| set_image(spec, "app:2"));
     world.steps(20);
-    assert_eq!(world.running(&web), old);
+    assert_eq!(world.running(&web).iter().map(|task| &task.id).collect::<Vec<_>>(), [&old[0].id]);
     assert!(world.table().contains("(insufficient resources on 1 node): it takes over"), "{}", world.table());
 }
 

@@ -3,6 +3,7 @@
 
 mod handover;
 mod jobs;
+mod moving;
 mod networks;
 mod reference;
 mod refusals;

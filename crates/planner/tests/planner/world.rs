@@ -255,6 +255,10 @@ impl World {
     fn check_addresses(&self) {
         let mut taken = BTreeMap::new();
         for task in self.state.tasks().iter().filter(|task| !task.status.state.is_terminal()) {
+            let origin = task.moved_from.as_ref().and_then(|origin| self.state.task(&origin.task));
+            if origin.is_some_and(|origin| !origin.status.state.is_terminal()) {
+                continue;
+            }
             let owner = (task.berth().unwrap_or(&task.id), &task.node_id);
             for attachment in &task.networks_attachments {
                 for address in &attachment.addresses {

@@ -38,6 +38,18 @@ pub struct MonitorConfig {
     /// too. Their names are in its variable `LISTEN_FDNAMES`.
     #[serde(default)]
     pub sockets: u16,
+    /// The container is restored instead of started, by the command line of its runtime. It runs from its creation on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Restore>,
+}
+
+/// A container that criu has written to files.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The folder of the files.
+    pub images: PathBuf,
+    /// criu's executable.
+    pub criu: PathBuf,
 }
 
 /// What the monitor stays with.

@@ -10,6 +10,7 @@ use std::{
 
 use rustix::net::{SocketFlags, SocketType};
 
+use super::Restore;
 use crate::{
     channel,
     error::{Act, Error, Result},
@@ -28,6 +29,8 @@ pub struct External {
     pub systemd_cgroup: bool,
     /// The monitor's folder.
     pub folder: PathBuf,
+    /// What the container is restored from, if it is.
+    pub restore: Option<Restore>,
 }
 
 /// Name of the console socket in the monitor's folder.
@@ -39,6 +42,9 @@ impl External {
         command.arg("--root").arg(&self.root).arg("--log").arg(self.log()).args(["--log-format", "json"]);
         if self.systemd_cgroup {
             command.arg("--systemd-cgroup");
+        }
+        if let Some(restore) = &self.restore {
+            command.arg("--criu").arg(&restore.criu);
         }
         // It may be this very program.
         command.env_remove(protect::MARK);
@@ -54,13 +60,17 @@ impl External {
         self.folder.join("pid")
     }
 
-    /// `create`; returns the first process and the terminal.
+    /// `create` or `restore`; returns the first process and the terminal.
     pub fn create(&self, id: &str, bundle: &Path, stdio: Stdio) -> Result<(i32, Option<OwnedFd>)> {
         self.with_process(
-            "create",
+            if self.restore.is_some() { "restore" } else { "create" },
             stdio,
             |command| {
                 command.arg("--bundle").arg(bundle);
+                if let Some(restore) = &self.restore {
+                    command.args(["--detach", "--tcp-established", "--file-locks", "--image-path"]);
+                    command.arg(&restore.images);
+                }
             },
             &[id],
         )
@@ -133,9 +143,9 @@ impl External {
         terminal.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof)).act(words)
     }
 
-    /// `start`.
+    /// `start`, unless the container was restored.
     pub fn start(&self, id: &str) -> Result<()> {
-        self.simple("start", &[id])
+        if self.restore.is_some() { Ok(()) } else { self.simple("start", &[id]) }
     }
 
     /// `delete --force`.

@@ -84,6 +84,7 @@ pub fn make(config: &MonitorConfig, folder: &Path) -> Result<(Subject, Streams)>
                 root: root.clone(),
                 systemd_cgroup: *systemd_cgroup,
                 folder: folder.to_owned(),
+                restore: config.restore.clone(),
             };
             match kind {
                 MonitorKind::Container { bundle, rootfs } => {

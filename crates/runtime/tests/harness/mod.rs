@@ -226,6 +226,7 @@ impl Sandbox {
         MonitorConfig {
             lease: None,
             sockets: 0,
+            restore: None,
             queue: None,
             id: self.id.clone(),
             kind: MonitorKind::Container { bundle: self.bundle(), rootfs: None },

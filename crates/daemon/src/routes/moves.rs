@@ -1,0 +1,56 @@
+//! Moves of running tasks (docs/handover.md). `POST /gantry/tasks/{id}/move` asks a manager for one. That manager uses the
+//! endpoints below `/gantry/moves` of the two nodes.
+
+use crate::daemon::{Daemon, Shared};
+use crate::http::{ApiError, Call, Reply, body, stream};
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Path;
+use axum::routing::{get, post};
+use gantry_planner::moving::LONGEST_PAUSE;
+use http::StatusCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The endpoints.
+pub(super) fn routes() -> Router<Arc<Daemon>> {
+    Router::new()
+        .route("/gantry/tasks/{id}/move", post(move_task))
+        .route("/gantry/moves/{container}", get(check).post(depart).put(arrive).delete(resume))
+}
+
+/// The parameter `timeout`: how long the task may be frozen.
+fn timeout(call: &Call, most: Duration) -> Result<Duration, ApiError> {
+    let text = call.query.required("timeout")?;
+    let time = gantry_model::duration::parse(text).ok().filter(|time| !time.is_zero() && *time <= most);
+    time.ok_or_else(|| ApiError::bad_request(format!("timeout {text:?} is no duration up to {most:?}")))
+}
+
+async fn move_task(daemon: Shared, Path(task): Path<String>, call: Call) -> Reply {
+    let (node, timeout) = (call.query.required("node")?.to_owned(), timeout(&call, LONGEST_PAUSE)?);
+    // It goes on if the client is gone.
+    let moved = tokio::spawn(async move { crate::moving::carry_out(&daemon, &task, &node, timeout).await });
+    stream::json(&moved.await.map_err(|error| ApiError::internal(format!("move a task: {error}")))??)
+}
+
+/// Answers with the id of the container's image.
+async fn check(daemon: Shared, Path(container): Path<String>) -> Reply {
+    daemon.engine.containers.check_move(&container).await?;
+    stream::json(&daemon.engine.containers.get(&container)?.image_id)
+}
+
+async fn depart(daemon: Shared, Path(container): Path<String>, call: Call) -> Reply {
+    let limit = timeout(&call, LONGEST_PAUSE + crate::moving::MARGIN)?;
+    let archive = daemon.engine.containers.depart(&container, limit).await?;
+    Ok(stream::tar(tokio::fs::File::from_std(archive)))
+}
+
+async fn arrive(daemon: Shared, Path(container): Path<String>, archive: Body) -> Reply {
+    daemon.engine.containers.arrive(&container, body::blocking(body::reader(archive))).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}
+
+async fn resume(daemon: Shared, Path(container): Path<String>) -> Reply {
+    daemon.engine.containers.resume(&container).await?;
+    stream::empty(StatusCode::NO_CONTENT)
+}

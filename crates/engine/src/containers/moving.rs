@@ -1,0 +1,351 @@
+//! Moving a running container to another engine, with criu(8).
+//!
+//! While its memory is in two places, both containers are *held*: no packet enters or leaves them, so no peer sees that there are
+//! two. The one that departs is also frozen. It goes on by itself after a time, in case nobody comes back to it. A file in the
+//! run folder says so, and the next engine goes by that.
+
+use super::{Containers, refused};
+use crate::config::RuntimeKind;
+use crate::container::Container;
+use crate::container::state::Step;
+use crate::context::blocking;
+use crate::error::{Error, Result, io, whole};
+use crate::record::Record;
+use gantry_images::pack::pack;
+use gantry_images::tarball::TarReader;
+use gantry_images::unpack::{Limits, Whiteouts, unpack};
+use gantry_linux::netlink::Socket;
+use gantry_linux::netns::NetNs;
+use gantry_linux::nft::{self, ChainKind, Family, Hook, Rule, Transaction};
+use gantry_linux::process::output_within;
+use gantry_linux::root::Root;
+use gantry_model::container::{ContainerStatus, IpcMode, MountSource, NetworkMode, PidMode};
+use gantry_runtime::monitor::{MonitorConfig, Restore, RuntimeChoice};
+use jiff::Timestamp;
+use std::fs::{DirBuilder, File};
+use std::io::{BufReader, BufWriter, Read, Seek, Write};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The file of a container that is held. It has the time at which the container goes on by itself, or nothing.
+const HELD: &str = "held";
+/// The folder with criu's images, in that of the container. It exists only during a departure or an arrival.
+const IMAGES: &str = "move";
+/// The archive of the writable layer among them.
+const LAYER: &str = "layer.tar";
+/// The table in the container's network namespace that drops its packets.
+const TABLE: &str = "gantry-held";
+/// How long `criu check` may take.
+const CHECK: Duration = Duration::from_secs(30);
+/// The pause after a container could not go on.
+const AGAIN: Duration = Duration::from_secs(2);
+/// The port that throws datagrams away (RFC 863).
+const DISCARD: u16 = 9;
+
+impl Containers {
+    /// Refuses a container that can't move, or a node on which criu does not work.
+    pub async fn check_move(&self, reference: &str) -> Result<()> {
+        let container = self.directory.find(reference)?;
+        self.check_movable(&container)?;
+        let criu = self.context.config.criu.clone();
+        blocking("checking criu", move || {
+            let mut command = Command::new(&criu);
+            command.arg("check").stdin(Stdio::null());
+            run(command, CHECK).map_err(|why| {
+                let hint = "install one that knows this kernel, or name it with `gantry daemon --criu`";
+                Error::Conflict(format!("{} does not work here ({hint}): {why}", criu.display()))
+            })
+        })
+        .await
+    }
+
+    fn check_movable(&self, container: &Container) -> Result<()> {
+        self.context.need_cgroups("move a container")?;
+        let record = container.record().clone();
+        let spec = &record.spec;
+        let runtime = self.context.config.runtimes.get(&spec.runtime);
+        let stays = record.mounts.iter().find(|mount| match mount.source {
+            MountSource::Volume { .. } => true,
+            MountSource::Bind { .. } => mount.rw,
+            MountSource::Image { .. } | MountSource::Tmpfs { .. } => false,
+        });
+        let shares = !matches!(spec.network, NetworkMode::Named(_) | NetworkMode::None)
+            || !matches!(spec.ipc, None | Some(IpcMode::None | IpcMode::Private))
+            || spec.pid != PidMode::Private
+            || spec.host_uts
+            || spec.berth.is_some();
+        let has_devices = spec.security.privileged
+            || !spec.resources.devices.is_empty()
+            || !spec.resources.device_requests.is_empty()
+            || !spec.reserved_devices.is_empty();
+        let why = match stays {
+            Some(mount) => {
+                &format!("the files of its mount at {} would stay on their node", mount.destination)
+            }
+            None if shares => "it shares a namespace with its node or with other containers",
+            None if has_devices => "it has devices of its node",
+            None if spec.tty || spec.open_stdin => "it has a terminal or an open input",
+            None if self.is_shifted(spec) => "it has a user namespace",
+            None if runtime.is_some_and(|entry| entry.kind == RuntimeKind::External) => {
+                "it has another runtime"
+            }
+            None => return Ok(()),
+        };
+        Err(refused("move", container, why))
+    }
+
+    /// Holds a running container for `limit` at most, and returns an archive of its memory and its files. After an error it
+    /// runs on.
+    pub async fn depart(&self, reference: &str, limit: Duration) -> Result<File> {
+        self.whole(reference, move |this: Self, container: Arc<Container>| async move {
+            this.check_movable(&container)?;
+            let _operation = container.operation.lock().await;
+            if container.status() != ContainerStatus::Running || this.is_held(container.id.as_str()) {
+                return Err(refused("move", &container, "it is paused, has ended, or is moving already"));
+            }
+            let departed = this.depart_locked(&container, limit).await;
+            if departed.is_err() {
+                // If this fails too, it is tried again when the time is over.
+                drop(this.resume_locked(&container).await);
+            }
+            departed
+        })
+        .await
+    }
+
+    async fn depart_locked(&self, container: &Arc<Container>, limit: Duration) -> Result<File> {
+        let record = container.record().clone();
+        let (this, subject, until) = (self.clone(), record.clone(), Timestamp::now() + limit);
+        let held = blocking("holding a container", move || this.hold(&subject, Some(until))).await;
+        self.resume_in_time(container);
+        held?;
+        self.freeze(container).await?;
+        container.step(Step::Paused, "move")?;
+        self.directory.event(container, "pause", &[]);
+        let this = self.clone();
+        blocking("writing a container's memory", move || {
+            let images = this.fresh_images(&record)?;
+            let archive = this.dump(&record, &images, limit);
+            this.context.discard(&images).and(archive)
+        })
+        .await
+    }
+
+    /// Blocks.
+    fn dump(&self, record: &Record, images: &Path, limit: Duration) -> Result<File> {
+        let mut command = Command::new(&self.context.config.monitor);
+        command.arg("--root").arg(self.context.runtime_root(&record.spec.runtime));
+        command
+            .arg("--criu")
+            .arg(&self.context.config.criu)
+            .arg("checkpoint")
+            .arg("--image-path")
+            .arg(images);
+        command.args(["--leave-running", "--tcp-established", "--file-locks", record.id.as_str()]);
+        command.stdin(self.lock_held(record.id.as_str())?);
+        run(command, limit).map_err(Error::Conflict)?;
+        let layer = images.join(LAYER);
+        let file = File::create_new(&layer).map_err(io("create", &layer))?;
+        write_archive(&record.rootfs.upper, &file, Whiteouts::Overlay)?;
+        // It has no name, so it is gone with its reader.
+        let flags = rustix::fs::OFlags::TMPFILE | rustix::fs::OFlags::RDWR | rustix::fs::OFlags::CLOEXEC;
+        let archive = rustix::fs::open(images, flags, rustix::fs::Mode::RUSR).map_err(std::io::Error::from);
+        let mut archive = File::from(archive.map_err(io("create a file in", images))?);
+        write_archive(images, &archive, Whiteouts::Literal)?;
+        archive.rewind().map_err(io("read the archive of", images))?;
+        Ok(archive)
+    }
+
+    /// Starts a container that has never run from the archive of [`Containers::depart`]. It is held until
+    /// [`Containers::resume`].
+    pub async fn arrive(&self, reference: &str, archive: impl Read + Send + 'static) -> Result<()> {
+        let archive = std::sync::Mutex::new(archive);
+        self.whole(reference, move |this: Self, container: Arc<Container>| async move {
+            this.check_movable(&container)?;
+            let _operation = container.operation.lock().await;
+            let record = container.record().clone();
+            if record.has_run {
+                return Err(refused("move into", &container, "it has run before"));
+            }
+            let (unpacker, images) = (this.clone(), this.images_of(&record));
+            let unpacked = blocking("reading a container's memory", move || {
+                let images = unpacker.fresh_images(&record)?;
+                let archive = archive.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+                read_archive(archive, &images, Whiteouts::Literal)?;
+                let layer =
+                    Root::open(&images)?.open_regular(Path::new(LAYER), gantry_linux::root::Links::Keep)?;
+                read_archive(layer, &record.rootfs.upper, Whiteouts::Overlay)
+            });
+            let started = match unpacked.await {
+                Ok(()) => this.start_locked(&container).await,
+                failed => failed,
+            };
+            started.and(this.context.discard(&images))
+        })
+        .await
+    }
+
+    /// Changes the start of a container that arrives: its process is restored, and it is held. Blocks.
+    pub(super) fn prepare_arrival(&self, record: &Record, monitor: &mut MonitorConfig) -> Result<()> {
+        let images = self.images_of(record);
+        if record.has_run || !images.exists() {
+            return Ok(());
+        }
+        // Only the command line of the runtime can restore.
+        let (path, root) =
+            (self.context.config.monitor.clone(), self.context.runtime_root(&record.spec.runtime));
+        monitor.runtime = RuntimeChoice::External { path, root, systemd_cgroup: false };
+        monitor.restore = Some(Restore { images, criu: self.context.config.criu.clone() });
+        self.hold(record, None)
+    }
+
+    /// Whether a container is held by a move.
+    pub fn is_held(&self, id: &str) -> bool {
+        self.held_file(id).exists()
+    }
+
+    /// Lets a container go on if it is held.
+    pub async fn resume(&self, reference: &str) -> Result<()> {
+        self.whole(reference, |this: Self, container: Arc<Container>| async move {
+            let _operation = container.operation.lock().await;
+            this.resume_locked(&container).await
+        })
+        .await
+    }
+
+    async fn resume_locked(&self, container: &Arc<Container>) -> Result<()> {
+        if !self.is_held(container.id.as_str()) || container.run().is_none() {
+            return Ok(());
+        }
+        let _criu_has_ended = self.lock_held(container.id.as_str())?;
+        let (this, record) = (self.clone(), container.record().clone());
+        blocking("letting a container go on", move || {
+            // An engine that died may have left it.
+            this.context.discard(&this.images_of(&record))?;
+            inside(&record, || reconnect(&record))
+        })
+        .await?;
+        if container.status() == ContainerStatus::Paused {
+            self.thaw(container).await?;
+            container.step(Step::Unpaused, "move")?;
+            self.directory.event(container, "unpause", &[]);
+            self.directory.save_soon(container);
+        }
+        let held = self.held_file(container.id.as_str());
+        std::fs::remove_file(&held).map_err(io("remove", &held))
+    }
+
+    /// When a container that has departed goes on by itself.
+    pub(super) fn frozen_until(&self, container: &Container) -> Option<Timestamp> {
+        std::fs::read_to_string(self.held_file(container.id.as_str())).ok()?.parse().ok()
+    }
+
+    /// Lets such a container go on when its time is over.
+    pub(super) fn resume_in_time(&self, container: &Arc<Container>) {
+        let Some(until) = self.frozen_until(container) else { return };
+        let (this, container) = (self.clone(), Arc::clone(container));
+        let mut left = Duration::try_from(until.duration_since(Timestamp::now())).unwrap_or_default();
+        tokio::spawn(async move {
+            while this.context.closing.run_until_cancelled(tokio::time::sleep(left)).await.is_some() {
+                let _operation = container.operation.lock().await;
+                // Another time belongs to a later move.
+                if this.frozen_until(&container) != Some(until) {
+                    return;
+                }
+                let Err(error) = this.resume_locked(&container).await else { return };
+                tracing::warn!(container = container.id.short(), error = error.whole(), "end a move");
+                left = AGAIN;
+            }
+        });
+    }
+
+    fn held_file(&self, id: &str) -> PathBuf {
+        self.context.run_folder(id).join(HELD)
+    }
+
+    /// That file, locked. criu has it as its input, and so keeps the lock until it ends, even if the engine does first. It
+    /// freezes the container once more at its end, and is never killed, because that could damage the processes.
+    fn lock_held(&self, id: &str) -> Result<File> {
+        let path = self.held_file(id);
+        let file = File::open(&path).map_err(io("open", &path))?;
+        let busy = |error| Error::Conflict(format!("criu is still at work in container {id}: {error}"));
+        file.try_lock().map(|()| file).map_err(busy)
+    }
+
+    /// Blocks.
+    fn hold(&self, record: &Record, until: Option<Timestamp>) -> Result<()> {
+        let held = self.held_file(record.id.as_str());
+        let text = until.map(|until| until.to_string()).unwrap_or_default();
+        std::fs::write(&held, text).map_err(io("write", &held))?;
+        inside(record, cut_off)
+    }
+
+    fn images_of(&self, record: &Record) -> PathBuf {
+        self.context.container_folder(&record.id).join(IMAGES)
+    }
+
+    /// Only root may look into it, because a program's memory has its secrets.
+    fn fresh_images(&self, record: &Record) -> Result<PathBuf> {
+        let images = self.images_of(record);
+        self.context.discard(&images)?;
+        DirBuilder::new().mode(0o700).create(&images).map_err(io("create folder", &images))?;
+        Ok(images)
+    }
+}
+
+/// Runs a command. `Err` has its last words.
+fn run(mut command: Command, limit: Duration) -> std::result::Result<(), String> {
+    let output = output_within(&mut command, limit).map_err(|error| error.to_string())?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    let last = || said.trim().lines().next_back().map_or_else(|| output.status.to_string(), str::to_owned);
+    if output.status.success() { Ok(()) } else { Err(last()) }
+}
+
+fn write_archive(folder: &Path, file: &File, whiteouts: Whiteouts) -> Result<()> {
+    let mut out = BufWriter::with_capacity(1 << 20, file);
+    let packed =
+        pack(&Root::open(folder)?, &mut out, whiteouts).map_err(|e| std::io::Error::other(whole(&e)));
+    packed.and_then(|()| out.flush()).map_err(io("make an archive of", folder))
+}
+
+fn read_archive(archive: impl Read, folder: &Path, whiteouts: Whiteouts) -> Result<()> {
+    let mut archive = TarReader::new(BufReader::with_capacity(1 << 20, archive));
+    let unpacked = unpack(&mut archive, Root::open(folder)?, &Limits::default(), whiteouts);
+    unpacked.map(drop).map_err(|error| io("unpack into", folder)(std::io::Error::other(whole(&error))))
+}
+
+type Filtered = std::result::Result<(), gantry_linux::netlink::Error>;
+
+/// Does something in the network namespace of a container.
+fn inside(record: &Record, act: impl FnOnce() -> Filtered + Send) -> Result<()> {
+    let failed = |why: String| Error::Network(format!("filter the packets of {}: {why}", record.id.short()));
+    let done = NetNs::open(&record.sandbox_key).and_then(|netns| netns.run(act));
+    done.map_err(|error| failed(whole(&error)))?.map_err(|error| failed(whole(&error)))
+}
+
+/// Drops all packets from and to others, before connection tracking sees them. Peers send them again later.
+fn cut_off() -> Filtered {
+    let mut table = Transaction::new(Family::Inet, TABLE);
+    table.fresh_table();
+    table.base_chain("in", ChainKind::Filter, Hook::Prerouting, -300);
+    table.rule("in", &Rule::new().not_input("lo").drop());
+    table.base_chain("out", ChainKind::Filter, Hook::Output, -300);
+    table.rule("out", &Rule::new().not_output("lo").drop());
+    table.commit(&mut Socket::netfilter()?)
+}
+
+fn reconnect(record: &Record) -> Filtered {
+    nft::remove_table(&mut Socket::netfilter()?, Family::Inet, TABLE)?;
+    // A bridge that has seen the container's MAC address behind a tunnel learns its place only from a frame of it.
+    let endpoints = record.networks.values().filter_map(|membership| membership.endpoint.as_ref());
+    for gateway in endpoints.flat_map(|endpoint| &endpoint.addresses).filter_map(|address| address.gateway) {
+        let any: IpAddr =
+            if gateway.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let _lost = UdpSocket::bind((any, 0)).and_then(|socket| socket.send_to(&[], (gateway, DISCARD)));
+    }
+    Ok(())
+}
