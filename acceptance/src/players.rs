@@ -1,8 +1,8 @@
 //! Players of `sample-server game`: many WebSockets that send at a steady rate, whether answers come or not.
 
 use rustix::buffer::spare_capacity;
-use rustix::event::Timespec;
 use rustix::event::epoll::{self, EventData, EventFlags};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -81,7 +81,9 @@ fn play(mut players: Vec<Player>, pause: Duration, stop: &AtomicBool) -> io::Res
             return Err(io::Error::other(format!("{} of {sent} messages have an answer", answers.len())));
         }
         events.clear();
-        rustix::io::retry_on_intr(|| epoll::wait(&epoll, spare_capacity(&mut events), Some(&tick)))?;
+        // epoll itself would wait a whole millisecond.
+        rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&epoll, PollFlags::IN)], Some(&tick)))?;
+        epoll::wait(&epoll, spare_capacity(&mut events), Some(&Timespec::default()))?;
         for event in &events {
             players[event.data.u64() as usize].hear(&mut answers)?;
         }

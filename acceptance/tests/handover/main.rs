@@ -1,10 +1,11 @@
-//! Updates in the air, on two nodes: a new container gets the sockets and the state of the old one (docs/handover.md).
+//! Updates in the air, on two nodes: a new container gets the sockets and the state of the old one, or a task moves (docs/handover.md).
 
+mod moves;
 mod sockets;
 mod state;
 
-use acceptance::cluster::{SOON, up_with_image};
-use acceptance::nodes::Nodes;
+use acceptance::cluster::{SOON, with_image};
+use acceptance::nodes::{Nodes, Setup};
 use acceptance::service::{Service, Wanted};
 use acceptance::{suite, wait};
 use std::process::ExitCode;
@@ -66,5 +67,7 @@ fn assert_nothing_is_left(nodes: &Nodes) {
 }
 
 fn main() -> ExitCode {
-    suite::run("handover", || up_with_image("handover", 2), &[sockets::CASES, state::CASES].concat())
+    let criu = format!("--criu={}", moves::criu().display());
+    let up = || with_image(Setup::new("handover", 2).flags(&[&criu]).up());
+    suite::run("handover", up, &[sockets::CASES, state::CASES, moves::CASES].concat())
 }
