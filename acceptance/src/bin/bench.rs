@@ -2,7 +2,7 @@
 //! fail for being slow.
 
 use acceptance::bench::{
-    applications, build, burst, classes, day, engine, functions, images, jobs, memory, network, plugins,
+    applications, build, burst, classes, day, engine, functions, handover, images, jobs, memory, network, plugins,
     rootless, router, runtime, services, starts, switching, syslog,
 };
 use std::process::ExitCode;
@@ -22,6 +22,7 @@ const ALL: &[Bench] = &[
     ("memory", memory::run),
     ("router", router::run),
     ("functions", functions::run),
+    ("handover", handover::run),
     ("day", day::run),
     ("jobs", jobs::run),
     ("resting", jobs::resting),

@@ -17,6 +17,7 @@ mod hosts;
 mod images;
 mod jobs;
 mod migration;
+mod moves;
 mod networks;
 mod nodes;
 mod panel;
@@ -62,6 +63,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(collection::routes())
         .merge(services::routes())
         .merge(tasks::routes())
+        .merge(moves::routes())
         .merge(jobs::routes())
         .merge(classes::routes())
         .merge(faults::routes())

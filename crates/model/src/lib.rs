@@ -16,6 +16,7 @@ pub mod error;
 pub mod fault;
 pub mod front;
 pub mod function;
+pub mod handover;
 pub mod id;
 pub mod job;
 pub mod json;

@@ -147,6 +147,12 @@ pub struct Task {
         skip_serializing_if = "Vec::is_empty"
     )]
     pub host_ports: Vec<PortConfig>,
+    /// The berth of its predecessor, if it shares that one's addresses, ports and sockets.
+    #[serde(rename = "GantryInheritedBerth", skip_serializing_if = "Option::is_none")]
+    pub inherited_berth: Option<TaskId>,
+    /// The task on another node whose memory and addresses it gets.
+    #[serde(rename = "GantryMovedFrom", skip_serializing_if = "Option::is_none")]
+    pub moved_from: Option<Box<Origin>>,
     /// The generic resources of its node that it has until it ends.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub assigned_generic_resources: Vec<GenericResource>,
@@ -177,6 +183,12 @@ impl Task {
         self.work.as_ref().map(|work| RunId::new(&self.service_id, work.run))
     }
 
+    /// Its berth, if it has listening sockets. A berth has the id of its first task.
+    pub fn berth(&self) -> Option<&TaskId> {
+        let has_sockets = !self.spec.handover.sockets.is_empty();
+        has_sockets.then(|| self.inherited_berth.as_ref().unwrap_or(&self.id))
+    }
+
     /// The container that does its work, if it has none of its own.
     pub fn call(&self) -> Option<&Call> {
         self.work.as_ref()?.call.as_ref()
@@ -198,6 +210,17 @@ impl Task {
             slot => format!("{service_name}.{slot}.{id}"),
         }
     }
+}
+
+/// The task from which another one has moved.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Origin {
+    /// Its id.
+    #[serde(rename = "TaskID")]
+    pub task: TaskId,
+    /// The host name of its container, which the program still knows.
+    pub hostname: String,
 }
 
 /// The observed status of a task.

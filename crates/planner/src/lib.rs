@@ -14,6 +14,7 @@
 //! | [`class`] | quality classes, and the services that have them |
 //! | [`fault`] | whom faults on purpose hit, within their budgets; their reports |
 //! | [`lease`], [`clock`] | when a singleton has certainly stopped; what time it is when clocks differ |
+//! | [`moving`] | a running task goes to another node |
 //! | [`silence`] | whether a silent node is dead |
 //! | [`validate`] | checks of what clients send |
 
@@ -32,6 +33,7 @@ pub mod index;
 pub mod init;
 pub mod job;
 pub mod lease;
+pub mod moving;
 pub mod numbers;
 pub mod object;
 mod orchestrator;

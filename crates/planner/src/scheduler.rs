@@ -3,13 +3,15 @@
 //! Tasks of the same template are placed together. A node must pass every filter ([`filter`]). Among the
 //! remaining nodes, tasks are spread over the values of the preferred labels ([`spread`]). After that the
 //! scheduler prefers nodes with the fewest tasks of the service, and then those with the fewest tasks at all. A task with a
-//! volume goes back to the node of its predecessor, because the volume is there.
+//! volume goes back to the node of its predecessor, because the volume is there. One that takes over from its predecessor has no
+//! other choice ([`heir`]).
 //!
 //! Services come first, then jobs by their priority. A job that finds no room takes that of less urgent ones ([`preempt`]).
 
 mod field;
 mod filter;
 mod generic;
+mod heir;
 mod order;
 mod preempt;
 mod spread;
@@ -22,6 +24,7 @@ pub(crate) use filter::is_named;
 use crate::allocator::Joining;
 use crate::draft::Draft;
 use crate::lease::predecessor;
+use crate::state::State;
 use crate::table::Handle;
 use field::Field;
 use filter::{Failures, Filter, Requirements, Seen};
@@ -71,7 +74,7 @@ pub fn schedule(draft: &mut Draft<'_>) {
     let mut field = Field::new(draft);
     groups.sort_by_cached_key(|(_, group)| Reverse(group.first(draft).map_or(i32::MAX, priority)));
     let mut claims = Claims::default();
-    for ((service, _), group) in groups {
+    for ((service, _), mut group) in groups {
         if service.is_empty() {
             // Each attachment has its own template.
             for task in group.bound {
@@ -88,6 +91,7 @@ pub fn schedule(draft: &mut Draft<'_>) {
             group.all().for_each(|task| wait(draft, task, Waiting::for_node(&why), Vec::new()));
             continue;
         }
+        heir::place_heirs(draft, &mut field, &service, &mut group);
         place_bound(draft, &mut field, &service, group.bound);
         place_free(draft, &mut field, &service, group.free);
         claims.make_room(draft, &of_job);
@@ -220,11 +224,7 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, ta
             continue;
         }
         assign(draft, handle, &node, &needs, attachments);
-        if let Some(place) = field.place_of(&node.id) {
-            let before = field.spare[place].active;
-            field.take(place, &needs);
-            field.reorder(place, before);
-        }
+        field.count(&node.id, &needs);
     }
 }
 
@@ -299,6 +299,13 @@ fn in_order(draft: &Draft<'_>, tasks: &mut [Handle]) {
     if !tasks.is_sorted_by(|a, b| is_before(*a, *b).is_lt()) {
         tasks.sort_unstable_by(|a, b| is_before(*a, *b));
     }
+}
+
+/// Why a node can't take another task like this one; `None` if it can.
+pub fn why_not(state: &State, task: &Task, node: &Node) -> Option<String> {
+    let (needs, mut failures) = (Requirements::of(task), Failures::default());
+    failures.count(Filter::ALL.into_iter().find(|filter| !filter.passes(&needs, Seen::new(state, node)))?);
+    Some(failures.explain())
 }
 
 /// Why no node is left: how many nodes each filter rejected.

@@ -17,6 +17,7 @@ pub fn spec(config: ContainerConfig, host: HostConfig, read_only: ReadOnlyDepth)
     Ok(Spec {
         leased: false,
         class: None,
+        berth: None,
         reserved_devices: Vec::new(),
         users: user_namespace(&host.userns_mode)?,
         disk_limit: disk_limit(&host)?,

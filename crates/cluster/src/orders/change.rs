@@ -277,6 +277,8 @@ impl Listed for Task {
             ended_at: _,
             // These are there from the beginning, and stay.
             assigned_generic_resources: _,
+            inherited_berth: _,
+            moved_from: _,
             trace: _,
             work: _,
         } = self;

@@ -3,7 +3,7 @@
 use super::container::{
     self, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError,
 };
-use super::{OwnNetworks, RunLogs, find, functions, hooks, listening};
+use super::{OwnNetworks, RunLogs, find, functions, handover, hooks, listening};
 use crate::pull::Puller;
 use crate::telemetry::span::{self, Place, step};
 use futures_util::StreamExt;
@@ -398,6 +398,7 @@ impl Controller {
         if !share.is_empty() {
             request.spec.reserved_devices = super::generic::devices(share, &self.engine.devices());
         }
+        handover::complete(&mut request.spec, &self.context.task);
         Ok(request)
     }
 
@@ -450,6 +451,14 @@ impl Controller {
             // An earlier daemon has started it. If it ends just now, another start would do its work twice.
             return Ok(());
         }
+        if view.state.status == ContainerStatus::Paused {
+            // An earlier daemon has started it, and a user or a move has frozen it since.
+            return Ok(());
+        }
+        if task.moved_from.is_some() {
+            self.engine.containers.resume(view.id.as_str()).await.map_err(failed)?;
+        }
+        handover::announce(&self.engine, &view).await?;
         match self.engine.containers.start(view.id.as_str()).await {
             Ok(()) => {
                 let hooks = self.hooks().map_or(&[][..], |hooks| &hooks.post_start);
@@ -465,7 +474,23 @@ impl Controller {
             // Nobody is sent to it, and it may have done its work already.
             return Ok(());
         }
+        if let Some(transfer) = &task.spec.handover.state
+            && step("take over", &[], handover::attend(&self.engine, &view, transfer)).await?
+        {
+            // Nobody else has the state now, so it serves whatever its health check will say.
+            return Ok(());
+        }
         step("wait until it serves", &[], self.serving(view.id.as_str())).await
+    }
+
+    /// Removes the container, and what only it has needed.
+    async fn erase(&self, view: &ContainerView) -> Result<(), TaskError> {
+        let options = RemoveOptions { force: true, volumes: true, link: false };
+        match self.engine.containers.remove(view.id.as_str(), options).await {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
+            _ => handover::release(&self.engine, view).await,
+        }
+        Ok(())
     }
 
     async fn serving(&self, id: &str) -> Result<(), TaskError> {
@@ -531,9 +556,14 @@ impl TaskController for Controller {
     async fn stop(&self) -> Result<(), TaskError> {
         drop(self.creating.lock().await);
         let Some(view) = self.view() else { return Ok(()) };
+        if self.engine.containers.is_held(view.id.as_str()) && view.state.status != ContainerStatus::Exited {
+            // Its twin on another node lives on, so this one must not say goodbye. If this fails, the stop below says why.
+            drop(self.engine.containers.kill(view.id.as_str(), None).await);
+        }
         self.close(&view).await;
+        handover::withdraw(&self.engine, &view).await;
         if let Some(hooks) = self.hooks().filter(|hooks| !hooks.pre_stop.is_empty())
-            && view.state.status == ContainerStatus::Running
+            && self.view().is_some_and(|view| view.state.status == ContainerStatus::Running)
             && !self.said_goodbye.swap(true, Ordering::Relaxed)
         {
             let grace = view.spec.program.stop_timeout;
@@ -541,6 +571,11 @@ impl TaskController for Controller {
         }
         let stopped = self.engine.containers.stop(view.id.as_str(), None, None).await;
         self.return_name().await;
+        // A berth is kept for a container that has never run, and the managers give its addresses to others now.
+        let is_awaited = |view: &ContainerView| view.spec.berth.is_some() && view.state.started_at.is_none();
+        if let Some(view) = self.view().filter(is_awaited) {
+            return self.erase(&view).await;
+        }
         match stopped {
             Ok(()) => Ok(()),
             Err(error) if matches!(error.kind(), ErrorKind::NotModified | ErrorKind::NotFound) => Ok(()),
@@ -552,12 +587,7 @@ impl TaskController for Controller {
         self.stop().await?;
         let Some(view) = self.view() else { return Ok(()) };
         self.run_logs.keep(&self.engine, &view).await;
-        let options = RemoveOptions { force: true, volumes: true, link: false };
-        match self.engine.containers.remove(view.id.as_str(), options).await {
-            Ok(()) => Ok(()),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(failed(error)),
-        }
+        self.erase(&view).await
     }
 
     fn was_interrupted(&self) -> bool {

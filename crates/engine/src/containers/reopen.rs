@@ -56,8 +56,13 @@ impl Containers {
         let runs = |id: &str| self.directory.find(id).is_ok_and(|container| container.run().is_some());
         self.volumes.release_orphans(|id| self.directory.find(id).is_ok(), runs).await;
         self.processes.find_again().await;
-        let alive: BTreeSet<String> =
-            self.directory.all().iter().filter(|c| c.run().is_some()).map(|c| c.id.to_string()).collect();
+        let alive: BTreeSet<String> = self
+            .directory
+            .all()
+            .iter()
+            .filter(|c| c.run().is_some())
+            .map(|c| c.record().sandbox_id().to_owned())
+            .collect();
         self.sandboxes.retain(alive).await?;
         for container in to_start {
             self.start_again(&container);
@@ -84,6 +89,7 @@ impl Containers {
         if let Some(launched) = run::find(&dir).await {
             self.found_running(container, launched, was);
             self.repair_networks(container).await;
+            self.resume_in_time(container);
             self.directory.save_soon(container);
             return;
         }
@@ -117,6 +123,8 @@ impl Containers {
     fn found_running(&self, container: &Arc<Container>, launched: Launched, was: ContainerStatus) {
         let path = self.cgroup_of(container);
         let frozen = devices::cgroup(&path).is_ok_and(|cgroup| cgroup.is_frozen());
+        // criu thaws it for a moment while it writes its memory.
+        let frozen = frozen || self.frozen_until(container).is_some();
         {
             let mut record = container.record();
             record.state.status = if frozen { ContainerStatus::Paused } else { ContainerStatus::Running };

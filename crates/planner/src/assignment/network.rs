@@ -3,6 +3,7 @@
 
 use crate::allocator::{network_of, targets};
 use crate::index::is_placed;
+use crate::moving::{arrives, holder};
 use crate::object::ClusterNetwork;
 use crate::scale::sleeps;
 use crate::state::State;
@@ -14,6 +15,7 @@ use gantry_model::overlay::{OverlayEndpoint, OverlayNetwork, ServiceVip};
 use gantry_model::service::Service;
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::IpAddr;
 
@@ -36,6 +38,27 @@ pub fn serves(state: &State, task: &Task) -> bool {
     task.status.state == TaskState::Running
         && task.desired_state <= TaskState::Complete
         && answers(state, &task.node_id)
+}
+
+/// Whether connections are led to a task. One that inherits listening sockets gets them before it runs: they wait there. One
+/// that has moved has them already.
+pub fn receives(state: &State, task: &Task) -> bool {
+    let takes_over = (task.inherited_berth.is_some() || task.moved_from.is_some() && !arrives(task))
+        && matches!(task.status.state, TaskState::Ready | TaskState::Starting)
+        && task.desired_state <= TaskState::Complete
+        && answers(state, &task.node_id);
+    takes_over || serves(state, task)
+}
+
+/// The tasks that have not ended in the berth of a task, the newest first. They have the same addresses.
+fn in_berth_of<'s>(state: &'s State, task: &Task) -> Vec<&'s Task> {
+    let Some(berth) = task.berth() else { return Vec::new() };
+    let here = state.tasks_of_node(&task.node_id).map(AsRef::as_ref);
+    let mut all: Vec<&Task> = here
+        .filter(|other: &&Task| other.berth() == Some(berth) && !other.status.state.is_terminal())
+        .collect();
+    all.sort_unstable_by_key(|other| Reverse(other.created_at));
+    all
 }
 
 /// Whether a task gets requests while no task of its service serves. It runs, but its health check has not passed yet. A
@@ -71,9 +94,9 @@ fn addresses_in(task: &Task, network: &str) -> Vec<IpAddr> {
 }
 
 /// The addresses of a task in a network, and the address of its node's tunnel endpoint. None before the task
-/// has a node, and after it has ended.
+/// has a node, while another task still has them before a move, and after it has ended.
 fn place_of(state: &State, task: &Task, network: &str) -> Option<(Vec<IpAddr>, IpAddr)> {
-    if !is_placed(task) || task.status.state.is_terminal() {
+    if !is_placed(task) || task.status.state.is_terminal() || holder(state, task).is_some() {
         return None;
     }
     let addresses = addresses_in(task, network);
@@ -91,9 +114,13 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
     let mut services: Vec<Shared<ServiceVip>> = services.map(Shared::from).collect();
     services.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     let taken = names_of_services(&services);
-    let members = state.members_of(id).filter_map(|task| endpoint(state, task, id, &taken));
-    let mut endpoints: Vec<Shared<OverlayEndpoint>> = members.map(Shared::from).collect();
-    endpoints.sort_unstable_by(|a, b| a.addresses.cmp(&b.addresses));
+    // Of tasks with the same addresses, the newest has them: it has moved.
+    let members =
+        state.members_of(id).filter_map(|task| Some((endpoint(state, task, id, &taken)?, task.created_at)));
+    let mut members: Vec<_> = members.collect();
+    members.sort_unstable_by(|(a, older), (b, newer)| a.addresses.cmp(&b.addresses).then(newer.cmp(older)));
+    members.dedup_by(|(a, _), (b, _)| a.addresses == b.addresses);
+    let endpoints: Vec<Shared<OverlayEndpoint>> = members.into_iter().map(|(one, _)| one.into()).collect();
     Some(OverlayNetwork {
         id: NetworkId::parse(id).ok()?,
         name: spec.name.clone(),
@@ -159,12 +186,25 @@ impl<'s> Changes<'s> {
                 .any(|n| called.contains(n))
         };
         let others = self.state.members_of(id).filter(|task| renamed && touched(task)).map(AsRef::as_ref);
-        let others: Vec<&Task> = others.collect();
+        // An address stays with the other tasks of a berth when one of them ends.
+        let beside = self.tasks.iter().flatten().flatten().flat_map(|task| in_berth_of(self.state, task));
+        let others: Vec<&Task> = others.chain(beside).chain(self.moves()).collect();
         let mut next = OverlayNetwork::clone(seen);
         let mut changed = replace(&mut next.services, services, |service| service.name.clone());
         let endpoints = self.endpoints_of(id, &others, &names_of_services(&next.services));
         changed |= replace(&mut next.endpoints, endpoints, |endpoint| endpoint.addresses.clone());
         if changed { next.into() } else { seen.clone() }
+    }
+
+    /// Both tasks of each move in the services that have changed, the newest last. A change of one decides where the other's
+    /// addresses are.
+    fn moves(&self) -> Vec<&Task> {
+        let tasks = self.services.iter().flat_map(|service| self.state.tasks_of_service(service));
+        let pairs =
+            tasks.filter_map(|new| Some([self.state.task(&new.moved_from.as_ref()?.task), Some(new)]));
+        let mut all: Vec<&Task> = pairs.flatten().flatten().map(AsRef::as_ref).collect();
+        all.sort_unstable_by_key(|task| task.created_at);
+        all
     }
 
     /// The services that may have changed in a network, by name. `None` means that the service is no longer
@@ -231,7 +271,14 @@ fn names_of_services(services: &[Shared<ServiceVip>]) -> HashSet<&str> {
 /// A member of a network. `taken` are the names that belong to services.
 fn endpoint(state: &State, task: &Task, network: &str, taken: &HashSet<&str>) -> Option<OverlayEndpoint> {
     let (addresses, node_address) = place_of(state, task, network)?;
-    Some(OverlayEndpoint { addresses, node_address, names: endpoint_names(state, task, network, taken) })
+    let names_of = |task: &Task| endpoint_names(state, task, network, taken);
+    let mut names: Vec<String> = match task.berth() {
+        Some(_) => in_berth_of(state, task).into_iter().flat_map(names_of).collect(),
+        None => return Some(OverlayEndpoint { addresses, node_address, names: names_of(task) }),
+    };
+    let mut seen = HashSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    Some(OverlayEndpoint { addresses, node_address, names })
 }
 
 /// The DNS names of one container. A node that does not answer keeps its tunnel entries, because perhaps only
@@ -284,7 +331,7 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
     let mut lingering = Vec::new();
     for task in state.tasks_of_service(&service.id) {
         let Some((addresses, _)) = place_of(state, task, id) else { continue };
-        if serves(state, task) {
+        if receives(state, task) {
             backends.extend(addresses);
         } else if starts(state, task) {
             starting.extend(addresses);
@@ -298,7 +345,10 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
         backends = if lingering.is_empty() { starting } else { lingering };
     }
     backends.sort_unstable();
+    backends.dedup();
     leaving.sort_unstable();
+    leaving.dedup();
+    leaving.retain(|address| backends.binary_search(address).is_err());
     Some(ServiceVip {
         service_id: service.id.clone(),
         name: service.spec.name.clone(),

@@ -1,7 +1,9 @@
 //! Tests of the crate's public interface: whole clusters in memory, with agents that only pretend to run
 //! containers.
 
+mod handover;
 mod jobs;
+mod moving;
 mod networks;
 mod reference;
 mod refusals;

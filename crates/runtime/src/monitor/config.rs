@@ -34,6 +34,22 @@ pub struct MonitorConfig {
     /// The file of the lease without which the container must not run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<PathBuf>,
+    /// How many listening sockets the monitor has inherited, from descriptor 3 on. It keeps them, and the container gets them
+    /// too. Their names are in its variable `LISTEN_FDNAMES`.
+    #[serde(default)]
+    pub sockets: u16,
+    /// The container is restored instead of started, by the command line of its runtime. It runs from its creation on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Restore>,
+}
+
+/// A container that criu has written to files.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The folder of the files.
+    pub images: PathBuf,
+    /// criu's executable.
+    pub criu: PathBuf,
 }
 
 /// What the monitor stays with.

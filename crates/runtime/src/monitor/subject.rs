@@ -84,6 +84,7 @@ pub fn make(config: &MonitorConfig, folder: &Path) -> Result<(Subject, Streams)>
                 root: root.clone(),
                 systemd_cgroup: *systemd_cgroup,
                 folder: folder.to_owned(),
+                restore: config.restore.clone(),
             };
             match kind {
                 MonitorKind::Container { bundle, rootfs } => {
@@ -132,7 +133,7 @@ fn own_container(
         stdio,
         gate: Gate::Channel,
         console_size: config.console_size,
-        inherited: Inherited::default(),
+        inherited: Inherited::sockets(config.sockets),
         keyring: Keyring::New,
         no_pivot: false,
         // Without the monitor, nobody would watch the lease.
