@@ -2,8 +2,8 @@
 //! fail for being slow.
 
 use acceptance::bench::{
-    applications, build, burst, classes, day, engine, functions, handover, images, jobs, memory, network, plugins,
-    rootless, router, runtime, services, starts, switching, syslog,
+    applications, build, burst, classes, day, engine, functions, handover, images, jobs, memory, network,
+    plugins, rootless, router, runtime, services, starts, switching, syslog,
 };
 use std::process::ExitCode;
 

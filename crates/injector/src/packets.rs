@@ -96,7 +96,7 @@ impl Hold for Line {
         self.rules.clear()?;
         for way in &mut self.ways {
             way.pass(None)?;
-            while let Some(packet) = way.queue.next().map_err(failed(READ))? {
+            while let Some(packet) = way.queue.receive().map_err(failed(READ))? {
                 way.decide(packet.id, &Verdict::Accept)?;
             }
         }
@@ -109,7 +109,7 @@ const READ: &str = "read a packet from the queue";
 impl Way {
     fn take(&mut self) -> Result<()> {
         for _ in 0..BATCH {
-            let Some(packet) = self.queue.next().map_err(failed(READ))? else { break };
+            let Some(packet) = self.queue.receive().map_err(failed(READ))? else { break };
             match self.fates.of(&packet, Instant::now()) {
                 Fate::Now(verdict) => self.decide(packet.id, &verdict)?,
                 Fate::At(time, verdict) => drop(self.waiting.insert((time, packet.id), verdict)),

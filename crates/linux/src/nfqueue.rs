@@ -82,7 +82,7 @@ impl Queue {
     }
 
     /// The next packet; `None` if none has come.
-    pub fn next(&mut self) -> Result<Option<Packet>, Error> {
+    pub fn receive(&mut self) -> Result<Option<Packet>, Error> {
         let mut packet = None;
         while packet.is_none() {
             let has_read = self.socket.take_notice(|kind, payload| {

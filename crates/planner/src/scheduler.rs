@@ -303,8 +303,9 @@ fn in_order(draft: &Draft<'_>, tasks: &mut [Handle]) {
 
 /// Why a node can't take another task like this one; `None` if it can.
 pub fn why_not(state: &State, task: &Task, node: &Node) -> Option<String> {
-    let (needs, mut failures) = (Requirements::of(task), Failures::default());
-    failures.count(Filter::ALL.into_iter().find(|filter| !filter.passes(&needs, Seen::new(state, node)))?);
+    let (needs, mut failures) = (Requirements::of(state, task), Failures::default());
+    let failed = Filter::ALL.into_iter().find(|filter| !filter.passes(&needs, Seen::new(state, node)))?;
+    failures.count(failed, &needs, node);
     Some(failures.explain())
 }
 

@@ -26,7 +26,7 @@ fn slot_of(task: &Task) -> Slot {
 pub(super) fn place_heirs(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, group: &mut Group) {
     let first = group.first(draft).filter(|task| !task.spec.handover.is_empty());
     let Some(first) = first.filter(|_| draft.blocked(service).is_none()) else { return };
-    let (needs, joining) = (Requirements::of(first), joining(draft, service, first));
+    let (needs, joining) = (Requirements::of(&draft.state, first), joining(draft, service, first));
     let runs = |task: &&Arc<Task>| is_live(task) && task.status.state == TaskState::Running;
     let mut running: Vec<&Arc<Task>> = draft.state.tasks_of_service(service).filter(runs).collect();
     running.sort_unstable_by_key(|task| task.created_at);
@@ -95,7 +95,8 @@ impl Heir {
         let ports = self.host.is_none().then_some(Filter::HostPorts);
         let mut filters = [Filter::Ready, Filter::Resources].into_iter().chain(ports);
         let mut failures = Failures::default();
-        failures.count(filters.find(|filter| !filter.passes(needs, Seen::new(state, &self.node)))?);
+        let failed = filters.find(|filter| !filter.passes(needs, Seen::new(state, &self.node)))?;
+        failures.count(failed, needs, &self.node);
         let node = &self.node.description.hostname;
         Some(format!("{}: it takes over from a task on {node}", failures.explain()))
     }
@@ -107,11 +108,13 @@ fn fits_berth(state: &State, old: &Task, new: &Task) -> bool {
         let all = task.spec.container_spec.iter().flat_map(|container| &container.sysctls);
         all.filter(|(key, _)| key.starts_with("net."))
     }
+    let rates = |task: &Task| task.spec.class.as_ref().map(|class| class.network).unwrap_or_default();
     old.berth().is_some()
         && new.berth().is_some()
         && new.networks_attachments.is_empty()
         && old.spec.networks == new.spec.networks
         && old.host_ports == new.host_ports
+        && rates(old) == rates(new)
         && sysctls(old).eq(sysctls(new))
         && state.service(&new.service_id).is_some_and(|service| !lacks_ingress_address(state, service, old))
 }
