@@ -165,6 +165,9 @@ fn reservations(nodes: &Nodes) {
     wait::until("three tasks run", SOON, || {
         wait::that(nodes.docker(1).ok("service ls").contains("3/4"), "no")
     });
+    nodes.cli(1).ok("class create wider --network-in 1gbit");
+    submit(nodes, "wider", "wider", "");
+    waits_for(nodes, "wider", &["promises 1gbit (network-in), and no node can promise more than 180mbit"]);
     nodes.cli(1).ok("class create huge --memory-protection 100t");
     submit(nodes, "huge", "huge", "");
     waits_for(nodes, "huge", &["insufficient resources"]);

@@ -160,7 +160,7 @@ fn managers(nodes: &Nodes) {
     nodes.kill_daemon(1);
     nodes.kill_daemon(2);
     let stopped = nodes.gantry(3, &["fault", "stop", "pause"]);
-    assert!(stopped.code == 0 && !victims.is_paused(), "{}", stopped.err);
+    assert!(stopped.code == 1 && !victims.is_paused(), "{}", stopped.err);
     has(&stopped.err, &["can't store the stop"]);
     victims.are_free();
     nodes.start_daemon(1);

@@ -63,7 +63,7 @@ fn why_not(what: &Happening) -> Option<&String> {
 
 /// Creates a fault of five minutes, and waits until it has hit so many.
 fn inject(nodes: &Nodes, name: &str, count: usize, flags: &str) -> Vec<String> {
-    fault(nodes, &format!("create {name} --for 5m {flags}"));
+    fault(nodes, &format!("create {name} --detach --for 5m {flags}"));
     noted(nodes, name, count, victim)
 }
 

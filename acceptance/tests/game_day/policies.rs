@@ -97,7 +97,7 @@ fn expectations(nodes: &Nodes) {
         ),
     );
     assert_eq!(failed.code, 1);
-    has(&failed.out, &["more than max-answer-time", "FAILED: the fault has hit nobody"]);
+    has(&failed.out, &["and max-answer-time is", "FAILED: the fault has hit nobody"]);
 }
 
 fn compose(nodes: &Nodes) {
@@ -155,7 +155,7 @@ fn node_down(nodes: &Nodes) {
     });
     ask("rm second");
     // The button of the node that is cut off.
-    assert_eq!(nodes.cli(leader).ok("fault stop --all"), "dead");
+    assert_eq!(nodes.gantry(leader, &["fault", "stop", "--all"]).out.trim(), "dead");
     wait::until("the cluster learns of the stop", SOON * 2, || {
         let report = report(nodes, other, "dead")?;
         let is_whole = report.warnings.is_empty()

@@ -15,6 +15,7 @@ pub const CASES: &[Case<Nodes>] = &[
     ("the clock of one container is off, also for its new processes", clock),
     ("a paused container answers nobody, and can be killed", pause),
     ("a killed container is restarted by its policy, once in each round", kill),
+    ("a traced program can crash, exec among threads, end its first thread, and filter its calls", awkward),
 ];
 
 fn full_disk(nodes: &Nodes) {
@@ -154,4 +155,47 @@ fn kill(nodes: &Nodes) {
     assert_eq!(played.code, 0, "{}{}", played.out, played.err);
     assert_eq!(noted(nodes, "crash", 2, victim), ["victim"; 2]);
     assert_eq!(guest.docker.ok("inspect -f {{.RestartCount}} victim"), "2");
+}
+
+fn awkward(nodes: &Nodes) {
+    let (folder, volume) = on_disk();
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/game_day/awkward.c");
+    let mut compiler = std::process::Command::new("cc");
+    compiler.args(["-static", "-pthread", source, "-o"]).arg(folder.path().join("awkward"));
+    assert!(compiler.status().expect("run cc").success());
+    let docker = nodes.docker(1);
+    let start = |name: &str, effect: &str| {
+        docker.ok(&format!("run -d --name {name} {volume} {IMAGE} /store/awkward {name}"));
+        inject(nodes, name, 1, &format!("--target container={name} {effect}"));
+    };
+    let shows = |line: &str, wanted: &str| {
+        wait::until(line, SOON, || {
+            let shown = docker.ok(line);
+            wait::that(shown == wanted, shown)
+        });
+    };
+    start("crash", "--clock 2h");
+    docker.ok("exec -d crash busybox touch /go");
+    shows("inspect -f {{.State.ExitCode}} crash", "139");
+
+    start("leave", "--clock 2h");
+    shows("logs --tail 1 leave", "2");
+    docker.ok("exec leave busybox touch /go");
+    let stat = format!("/proc/{}/stat", docker.ok("inspect -f {{.State.Pid}} leave"));
+    wait::until("the first thread ends", SOON, || {
+        wait::that(std::fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") Z")), "it runs")
+    });
+    fault(nodes, "stop leave");
+    shows("logs --tail 1 leave", "0");
+
+    start("filter", "--disk-full /");
+    shows("logs --tail 1 filter", "full");
+    fault(nodes, "stop filter");
+    shows("logs --tail 1 filter", "written");
+
+    let victim = Guest::run(nodes, 1, "victim", &volume);
+    inject(nodes, "exec", 1, "--target container=victim --clock 2h");
+    assert_eq!(victim.sh("for n in $(busybox seq 500); do /store/awkward exec; done; echo done"), "done");
+    fault(nodes, "stop exec");
+    assert_eq!(noted(nodes, "exec", 1, why_ended), ["the fault was stopped"]);
 }

@@ -169,6 +169,10 @@ impl Daemon {
             self.settings.isolation.link_rate.is_none() || self.networks.promisable_rate().is_some(),
             "--network-rate has no effect: the daemon's log says why",
         );
+        need(
+            self.networks.promised_rate() <= self.networks.promisable_rate().unwrap_or(0),
+            "running tasks were promised more bandwidth than --network-rate allows now: raise it, or replace them",
+        );
         crate::signatures::warning(&self.settings.reach).iter().for_each(|text| need(false, text));
         self.engine.warnings().iter().for_each(|text| need(false, text));
         collection::warning(self).iter().for_each(|text| need(false, text));

@@ -81,7 +81,7 @@ const INIT: &str = "/sbin/docker-init";
 pub(crate) fn build(record: &Record, around: &Surroundings) -> Result<oci::Spec> {
     let spec = &record.spec;
     let privileged = spec.security.privileged;
-    let capabilities = security::capabilities(&spec.security)?;
+    let capabilities = security::granted(spec)?;
     let options = security::options(&spec.security, &around.default_security);
     let no_new_privileges = options.no_new_privileges.unwrap_or(false);
     let process = process(spec, around, &capabilities, no_new_privileges)?;

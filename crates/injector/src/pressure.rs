@@ -67,7 +67,7 @@ fn join(order: &Order) -> Result<()> {
     if order.container.is_none() {
         return Ok(());
     }
-    order.cgroup()?.add(std::process::id().cast_signed()).map_err(failed("join the container's cgroup"))
+    order.cgroup()?.add_guest(std::process::id().cast_signed()).map_err(failed("join the container's cgroup"))
 }
 
 fn spawn(work: impl FnOnce() + Send + 'static) -> Result<()> {

@@ -12,8 +12,9 @@ use gantry_linux::cgroup::Cgroup;
 use gantry_linux::trace::{self, Stop, Until};
 use rustix::io::Errno;
 use std::collections::BTreeSet;
-use std::fs;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 /// How often the cgroup is searched for new processes.
 const SEARCH: Duration = Duration::from_millis(20);
@@ -100,7 +101,13 @@ impl<T: Touch> Tracer<T> {
     fn serve(&mut self) -> bool {
         for _ in 0..BATCH {
             let Some((thread, stop)) = trace::next() else { return false };
-            if let Some(until) = self.touch.stopped(thread, stop) {
+            if let Stop::Signal(signal) = stop
+                && trace::has_faulted(thread)
+                && !catches(thread, signal)
+            {
+                // While it is traced, the first process of a container would not die of that, but try again for ever.
+                let _ = trace::detach(thread, signal);
+            } else if let Some(until) = self.touch.stopped(thread, stop) {
                 // It may have been killed meanwhile.
                 let _ = trace::resume(thread, stop, until);
             }
@@ -153,8 +160,33 @@ fn state(thread: i32) -> Option<char> {
     stat.rsplit_once(") ")?.1.chars().next()
 }
 
+/// Whether a thread has a handler for a signal.
+fn catches(thread: i32, signal: i32) -> bool {
+    let status = fs::read(format!("/proc/{thread}/status")).unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    let mask =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
+}
+
 /// Traces and interrupts all threads of a process, also those that it makes meanwhile.
 fn seize(pid: i32) -> Result<()> {
+    // An exec waits until the other threads are reaped, and no thread can be seized until the exec is done.
+    let (seizing, is_done) = mpsc::channel::<()>();
+    let reap = move || {
+        while is_done.recv_timeout(SEARCH) == Err(mpsc::RecvTimeoutError::Timeout) {
+            let others = threads(pid).into_iter().filter(|thread| *thread != pid);
+            others.filter(|thread| state(*thread) == Some('Z')).for_each(trace::reap);
+        }
+    };
+    thread::scope(|scope| {
+        let _seizing = seizing;
+        thread::Builder::new().spawn_scoped(scope, reap).map_err(failed("start a thread"))?;
+        seize_threads(pid)
+    })
+}
+
+fn seize_threads(pid: i32) -> Result<()> {
     let mut seen = BTreeSet::new();
     loop {
         let new: Vec<i32> = threads(pid).into_iter().filter(|thread| seen.insert(*thread)).collect();

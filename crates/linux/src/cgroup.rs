@@ -198,6 +198,13 @@ impl Cgroup {
         self.folders.iter().try_for_each(|folder| write(&folder.path.join("cgroup.procs"), &pid.to_string()))
     }
 
+    /// The same without the freezer of v1, in which a process could not even be killed while the cgroup is paused.
+    pub fn add_guest(&self, pid: i32) -> Result<(), CgroupError> {
+        let freezer = self.v1("freezer").map(|folder| &folder.path);
+        let mut others = self.folders.iter().filter(|folder| Some(&folder.path) != freezer);
+        others.try_for_each(|folder| write(&folder.path.join("cgroup.procs"), &pid.to_string()))
+    }
+
     /// Opens the unified folder, so that a process can be cloned into it.
     pub fn open_unified(&self) -> Option<OwnedFd> {
         use rustix::fs::{Mode, OFlags};

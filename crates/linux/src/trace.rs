@@ -62,6 +62,26 @@ pub fn resume(thread: i32, stop: Stop, until: Until) -> io::Result<()> {
     }
 }
 
+/// Whether the signal at which a thread has stopped comes from an instruction that the processor has refused.
+pub fn has_faulted(thread: i32) -> bool {
+    // A `siginfo_t`. It begins with the signal, an error number, and a code that is positive if the kernel has sent it.
+    let mut info = [0_i32; 32];
+    request(libc::PTRACE_GETSIGINFO, thread, info.as_mut_ptr().expose_provenance()).is_ok()
+        && [libc::SIGSEGV, libc::SIGBUS, libc::SIGILL, libc::SIGFPE].contains(&info[0])
+        && info[2] > 0
+}
+
+/// Lets a stopped thread go with a signal.
+pub fn detach(thread: i32, signal: i32) -> io::Result<()> {
+    request(libc::PTRACE_DETACH, thread, signal as usize)
+}
+
+/// Takes note of a traced thread that has ended, so that the kernel forgets it. Any thread of the tracer may do that.
+pub fn reap(thread: i32) {
+    // SAFETY: waitpid(2) writes nothing without an address.
+    unsafe { libc::waitpid(thread, std::ptr::null_mut(), libc::WNOHANG | libc::__WALL) };
+}
+
 /// A thread that has stopped or ended since the last call, if there is one. SIGCHLD tells when to ask.
 pub fn next() -> Option<(i32, Stop)> {
     let mut status = 0;
@@ -88,6 +108,7 @@ impl Registers {
     const CALL: usize = 15;
     const INSTRUCTION: usize = 16;
     const CODE_SEGMENT: usize = 17;
+    const STACK: usize = 19;
     /// `PTRACE_GETREGS` and `PTRACE_SETREGS`. Other architectures have neither.
     const REQUESTS: (libc::c_uint, libc::c_uint) = (12, 13);
 
@@ -114,6 +135,11 @@ impl Registers {
         self.0[Self::INSTRUCTION]
     }
 
+    /// The stack pointer.
+    pub fn stack(&self) -> u64 {
+        self.0[Self::STACK]
+    }
+
     /// The number of the system call; `None` in a program of 32 bits, which has other numbers.
     pub fn call(&self) -> Option<u64> {
         (self.0[Self::CODE_SEGMENT] == 0x33).then_some(self.0[Self::CALL])
@@ -129,9 +155,9 @@ impl Registers {
         self.0[Self::RESULT].cast_signed()
     }
 
-    /// At the begin of a system call: makes another one in its place.
-    pub fn set_call(&mut self, number: u64) {
-        self.0[Self::CALL] = number;
+    /// Changes one of them. Programs expect the old value back when the call has ended.
+    pub fn set_argument(&mut self, index: usize, value: u64) {
+        self.0[Self::ARGUMENTS[index]] = value;
     }
 
     /// At the end of a system call: gives it another result.

@@ -133,6 +133,16 @@ impl Networks {
         self.shaping.promisable()
     }
 
+    /// So many bits a second are promised to the sandboxes, in the direction that has more.
+    pub fn promised_rate(&self) -> u64 {
+        let add = |(inward, outward): (u64, u64), record: &SandboxRecord| {
+            let rates = record.spec.rates;
+            (inward.saturating_add(rates.inward.promised), outward.saturating_add(rates.outward.promised))
+        };
+        let (inward, outward) = self.lock().sandboxes.values().fold((0, 0), add);
+        inward.max(outward)
+    }
+
     /// Ends processes that are useful only while this node has containers: the resolver, if there is no
     /// sandbox. Call this when the daemon stops normally.
     pub fn shutdown(&self) {

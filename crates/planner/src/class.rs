@@ -71,6 +71,12 @@ pub(crate) fn resolve(state: &State, wanted: &mut ServiceSpec) -> Result<(), Inv
     Ok(())
 }
 
+/// Refuses a config that would define a class with wrong settings.
+pub(crate) fn check(config: &DataSpec) -> Result<(), Invalid> {
+    let class = of_config(config).map(|spec| spec.class()).transpose();
+    class.map(drop).or_else(|error| crate::validate::spec(error.to_string()))
+}
+
 /// Refuses to remove a class that a service has.
 pub(crate) fn check_unused(state: &State, config: &Config) -> Result<(), Invalid> {
     let Some(ClassSpec { name, .. }) = of_config(&config.spec) else { return Ok(()) };

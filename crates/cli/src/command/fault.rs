@@ -9,7 +9,7 @@ mod report;
 use crate::client::{Call, Query, segment};
 use crate::command::inspect::{self, Kind, Typed};
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use clap::Subcommand;
 use gantry_model::fault::{self, APPLICATION_LABEL, FaultSpec};
 
@@ -76,10 +76,19 @@ pub async fn follow_file(
         Err(error) if error.is_not_found() && wanted.is_empty() => return Ok(()),
         other => other?,
     };
+    let new: Vec<&FaultSpec> =
+        wanted.iter().filter(|new| known.iter().all(|old| old.spec != **new)).collect();
+    // A mistake in a changed fault must not end the old one. Names are looked at last.
+    for new in &new {
+        match context.client.act(Call::post(FAULTS).query(Query::new().flag("check", true)).json(new)).await {
+            Err(Error::Daemon { status: 409, .. }) if known.iter().any(|old| old.spec.name == new.name) => {}
+            other => other?,
+        }
+    }
     for old in known.iter().filter(|old| !wanted.contains(&old.spec)) {
         context.client.act(Call::delete(path(old.id.as_str(), ""))).await?;
     }
-    for new in wanted.iter().filter(|new| known.iter().all(|old| old.spec != **new)) {
+    for new in new {
         context.client.act(Call::post(FAULTS).json(new)).await?;
         if !is_quiet {
             eprintln!("The fault {0} begins. `gantry fault report {0}` tells what it does.", new.name);

@@ -103,7 +103,14 @@ impl Conductor {
             faults.iter().flat_map(|fault| [&fault.policy.target].into_iter().chain(&fault.policy.peer));
         let keys = selectors.flat_map(|selector| &selector.labels).map(|(key, _)| key.as_str());
         let keys: BTreeSet<&str> = keys.chain([EXEMPT_LABEL]).collect();
-        let target = format!("/gantry/injections/survey?{}", query("label", keys));
+        let now = daemon.cluster.now();
+        let has_work =
+            |fault: &&Stored| fault.at(now).0 != Moment::Over || self.watched.contains_key(&fault.id);
+        let age = faults
+            .iter()
+            .find(has_work)
+            .map_or(0, |oldest| now.duration_since(oldest.created_at).as_millis());
+        let target = format!("/gantry/injections/survey?age={age}&{}", query("label", keys));
         let (surveys, _) = Question { method: Method::GET, target: &target, patience: PATIENCE }
             .ask_all(daemon, &state)
             .await;

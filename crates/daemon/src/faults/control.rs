@@ -62,7 +62,7 @@ pub async fn check(
             spec.name
         ))),
         Some(_) if namesake == Namesake::Stays => Err(ApiError::conflict(format!(
-            "a fault named {} is there with its record: remove or replace it",
+            "a fault named {} is there with its record: remove it, or give --replace",
             spec.name
         ))),
         old => Ok(old),

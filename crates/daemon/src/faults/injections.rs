@@ -8,7 +8,7 @@ use crate::settings::Settings;
 use futures_util::future::join_all;
 use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE};
 use gantry_engine::{ContainerView, HealthStatus};
-use gantry_model::container::ContainerStatus;
+use gantry_model::container::{ContainerStatus, NetworkMode};
 use gantry_model::fault::{Entry, Happening, Injection, Orders, Seen, SeenAddress, Survey, Tally};
 use gantry_model::id::{ConfigId, TaskId};
 use jiff::{SignedDuration, Timestamp};
@@ -147,8 +147,9 @@ pub async fn obey(daemon: Arc<Daemon>, orders: Orders) {
     }
 }
 
-/// What the leader needs to know of this node. Of the containers' labels it gets those with these keys.
-pub async fn survey(daemon: &Daemon, keys: &BTreeSet<&str>) -> Survey {
+/// What the leader needs to know of this node. Of the containers' labels it gets those with these keys. `age` is that
+/// of the oldest fault.
+pub async fn survey(daemon: &Daemon, keys: &BTreeSet<&str>, age: SignedDuration) -> Survey {
     let front = Arc::clone(&daemon.front);
     let figures = tokio::task::spawn_blocking(move || front.figures()).await.unwrap_or_default();
     let requests = figures.into_iter().map(|one| {
@@ -168,19 +169,32 @@ pub async fn survey(daemon: &Daemon, keys: &BTreeSet<&str>) -> Survey {
         // In this order, one that ends meanwhile is in both lists, and not in neither.
         injections: this.lasting(),
         past: this.those(Handle::has_ended),
-        containers: daemon.engine.containers.list().into_iter().filter_map(|view| seen(view, keys)).collect(),
+        containers: daemon
+            .engine
+            .containers
+            .list()
+            .into_iter()
+            .filter_map(|view| seen(view, keys, age))
+            .collect(),
         stopped,
         requests: requests.collect(),
     }
 }
 
-fn seen(view: ContainerView, keys: &BTreeSet<&str>) -> Option<Seen> {
+fn seen(view: ContainerView, keys: &BTreeSet<&str>, age: SignedDuration) -> Option<Seen> {
     let ContainerView { id, name, spec, state, network, .. } = view;
-    if !state.alive() && state.status != ContainerStatus::Restarting {
-        return None;
-    }
     let mut labels = spec.program.labels;
     let task = labels.get(LABEL_TASK_ID).and_then(|id| TaskId::parse(id).ok());
+    // Only services say how many there should be. Of other groups, the budget must count the dead.
+    let is_missed =
+        task.is_none() && state.finished_at.is_some_and(|end| Timestamp::now().duration_since(end) < age);
+    if !state.alive() && state.status != ContainerStatus::Restarting && !is_missed {
+        return None;
+    }
+    let network_of = match spec.network {
+        NetworkMode::Container(id) | NetworkMode::Sandbox(id) => Some(id),
+        _ => None,
+    };
     let compose_service = labels
         .get(LABEL_PROJECT)
         .zip(labels.get(LABEL_SERVICE))
@@ -194,6 +208,7 @@ fn seen(view: ContainerView, keys: &BTreeSet<&str>) -> Option<Seen> {
         name,
         task,
         compose_service,
+        network_of,
         labels,
         is_healthy: state.status == ContainerStatus::Running
             && state.health.is_none_or(|health| health.status == HealthStatus::Healthy),

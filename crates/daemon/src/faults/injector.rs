@@ -94,6 +94,9 @@ async fn inject(
     let word = match hold(daemon, injection, order.clone(), wishes).await {
         Ok(Some(word)) => word,
         Ok(None) if is_gone(&order) => Word::Ended("the container has ended".to_owned()),
+        Ok(None) if injection.settings.0.contains_key("memory") => {
+            Word::Ended("its injector was killed, as happens when memory runs out".to_owned())
+        }
         Ok(None) => undo(order, "its injector was killed").await,
         Err(error) => Word::Failed(format!("start an injector: {error}")),
     };

@@ -3,12 +3,14 @@
 use super::injections::note;
 use crate::daemon::Daemon;
 use crate::http::client;
+use crate::http::error::chain;
 use axum::body::Body;
-use gantry_model::fault::{Happening, Moment, Probe, Tally};
+use gantry_model::duration;
+use gantry_model::fault::{Effect, Happening, Moment, Policy, Probe, Tally};
 use gantry_planner::fault::Stored;
 use http::{Request, header};
 use http_body_util::BodyExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -22,6 +24,8 @@ const PACE: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How often the counts go into the record.
 const WRITE: Duration = Duration::from_secs(10);
+/// So many different reasons for failed probes go into the record.
+const REASONS: usize = 32;
 
 /// A subject, whether it was in a round, and the requests.
 type Counted = (String, bool, Tally);
@@ -57,16 +61,25 @@ async fn observe(daemon: Arc<Daemon>, fault: Stored, mut others: mpsc::Unbounded
         .expectations
         .max_answer_time
         .map_or(PATIENCE, |most| (most * 2).clamp(PATIENCE, PATIENCE * 6));
-    let mut tallies = Tallies::default();
+    let (mut tallies, mut reasons) = (Tallies::default(), BTreeSet::new());
+    note(&daemon, &fault.id, Happening::Watching);
     let is_over = loop {
         tokio::select! {
             _ = pace.tick(), if !fault.policy.probes.is_empty() => {
                 let in_round = matches!(fault.at(daemon.cluster.now()).0, Moment::Round(_));
-                for probe in fault.policy.probes.clone() {
+                // A dead machine asks nobody.
+                let probes = if plays_dead(&daemon) { Vec::new() } else { fault.policy.probes.clone() };
+                for probe in probes {
                     asked.spawn(async move { (probe.name(), in_round, measure(&probe, patience).await) });
                 }
             }
-            Some(Ok(counted)) = asked.join_next() => tallies.add(counted),
+            Some(Ok((subject, in_round, (tally, failure)))) = asked.join_next() => {
+                let is_new = |why: &String| reasons.len() < REASONS && reasons.insert((subject.clone(), why.clone()));
+                if let Some(detail) = failure.filter(is_new) {
+                    note(&daemon, &fault.id, Happening::ProbeFailed { subject: subject.clone(), detail });
+                }
+                tallies.add((subject, in_round, tally));
+            }
             _ = write.tick() => tallies.write(&daemon, &fault),
             other = others.recv() => match other {
                 Some(Some(counted)) => tallies.add(counted),
@@ -75,13 +88,19 @@ async fn observe(daemon: Arc<Daemon>, fault: Stored, mut others: mpsc::Unbounded
         }
     };
     // The slowest requests are those that matter.
-    while let Some(Ok(counted)) = asked.join_next().await {
-        tallies.add(counted);
+    while let Some(Ok((subject, in_round, (tally, _)))) = asked.join_next().await {
+        tallies.add((subject, in_round, tally));
     }
     tallies.write(&daemon, &fault);
     if is_over && is_stored(&daemon, &fault) {
         note(&daemon, &fault.id, Happening::Closed);
     }
+}
+
+fn plays_dead(daemon: &Daemon) -> bool {
+    let mut policies =
+        daemon.injections.lasting().into_iter().filter_map(|one| Policy::of(&one.settings).ok());
+    policies.any(|policy| policy.effect == Effect::NodeDown)
 }
 
 fn is_stored(daemon: &Daemon, fault: &Stored) -> bool {
@@ -105,22 +124,26 @@ impl Tallies {
     }
 }
 
-async fn measure(probe: &Probe, patience: Duration) -> Tally {
+/// One request, and why it has failed.
+async fn measure(probe: &Probe, patience: Duration) -> (Tally, Option<String>) {
     let begin = Instant::now();
-    let is_answered = timeout(patience, ask(probe)).await == Ok(Some(()));
+    let late = |_| Err(format!("no answer within {}", duration::format(patience)));
+    let failure = timeout(patience, ask(probe)).await.unwrap_or_else(late).err();
     let seconds = begin.elapsed().as_secs_f64();
-    Tally { count: 1, failed: u64::from(!is_answered), seconds, slowest: seconds }
+    (Tally { count: 1, failed: u64::from(failure.is_some()), seconds, slowest: seconds }, failure)
 }
 
 /// Each request has a connection of its own, and so a task of its own choice.
-async fn ask(probe: &Probe) -> Option<()> {
+async fn ask(probe: &Probe) -> Result<(), String> {
     let request = Request::get(&probe.path)
         .header(header::HOST, &probe.host)
         .header(header::USER_AGENT, "gantry-probe");
-    let stream = TcpStream::connect(&probe.server).await.ok()?;
-    let mut answer = client::send(stream, request.body(Body::empty()).ok()?).await.ok()?;
+    let request = request.body(Body::empty()).map_err(|error| chain(&error))?;
+    let connected = TcpStream::connect(&probe.server).await;
+    let stream = connected.map_err(|error| format!("connect to {}: {error}", probe.server))?;
+    let mut answer = client::send(stream, request).await.map_err(|error| chain(&error))?;
     while let Some(frame) = answer.frame().await {
-        frame.ok()?;
+        frame.map_err(|error| chain(&error))?;
     }
-    (answer.status().as_u16() < 400).then_some(())
+    if answer.status().as_u16() < 400 { Ok(()) } else { Err(format!("status {}", answer.status())) }
 }

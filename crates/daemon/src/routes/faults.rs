@@ -10,6 +10,7 @@ use axum::routing::{get, post};
 use gantry_model::fault::{FaultSpec, Orders};
 use gantry_model::id::ConfigId;
 use http::StatusCode;
+use jiff::SignedDuration;
 use serde_json::json;
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ async fn list(daemon: Shared, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     let all = control::all(&daemon).await?.into_iter().map(|fault| fault.shown(daemon.cluster.now()));
     let wanted = all.filter(|fault| {
-        filters.prefix("name", &fault.spec.name)
+        filters.part("name", &fault.spec.name)
             && filters.exact("state", fault.state.as_str())
             && filters.labels(&fault.spec.labels)
     });
@@ -83,7 +84,10 @@ async fn obey(daemon: Shared, Json(orders): Json<Orders>) -> Reply {
 }
 
 async fn survey(daemon: Shared, call: Call) -> Reply {
-    stream::json(&injections::survey(&daemon, &call.query.all("label").collect()).await)
+    let age = call.query.all("age").find_map(|millis| millis.parse().ok()).map(SignedDuration::from_millis);
+    stream::json(
+        &injections::survey(&daemon, &call.query.all("label").collect(), age.unwrap_or_default()).await,
+    )
 }
 
 async fn stop_here(daemon: Shared, call: Call) -> Reply {

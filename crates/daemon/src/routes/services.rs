@@ -151,7 +151,8 @@ fn front_complaints(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
             && !function::is_label(key)
             && !gantry_model::handover::is_label(key)
             && !key.starts_with(job::PREFIX)
-            && *key != job::SINGLETON_LABEL
+            && ![job::SINGLETON_LABEL, gantry_model::class::LABEL, gantry_model::fault::EXEMPT_LABEL]
+                .contains(&key.as_str())
     };
     let unknown =
         spec.labels.keys().filter(is_unknown).map(|key| format!("label {key} has no meaning for Gantry"));

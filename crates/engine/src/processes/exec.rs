@@ -333,11 +333,8 @@ impl Processes {
         let identity =
             blocking("looking up a user", move || rootfs::identity_in(&owner, &user, &groups)).await?;
         let options = security::options(&record.spec.security, &self.context.config.default_security);
-        let capabilities = if exec.privileged {
-            security::grantable()
-        } else {
-            security::capabilities(&record.spec.security)?
-        };
+        let capabilities =
+            if exec.privileged { security::grantable() } else { security::granted(&record.spec)? };
         let mut env = self.directory.link_environment(&record);
         env.extend(record.spec.program.env.iter().cloned());
         env.extend(exec.env.iter().cloned());

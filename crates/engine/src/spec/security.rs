@@ -40,6 +40,15 @@ pub(crate) fn check(security: &Security) -> Result<()> {
     filter(&security.options, security.privileged, &capabilities).map(drop)
 }
 
+/// The capabilities of a container's processes. With a limit for what it sends, it must ask for `NET_RAW`: a packet socket can pass the limit by.
+pub(crate) fn granted(spec: &gantry_model::container::Spec) -> Result<Vec<String>> {
+    let mut security = spec.security.clone();
+    if spec.class.as_ref().is_some_and(|class| class.network.outward.limit > 0) {
+        security.cap_drop.push("NET_RAW".to_owned());
+    }
+    capabilities(&security)
+}
+
 /// The capabilities of a container: Docker's default, without the dropped ones, and with the added ones.
 pub(crate) fn capabilities(security: &Security) -> Result<Vec<String>> {
     let all = defaults::all_capabilities();

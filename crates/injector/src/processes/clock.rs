@@ -115,8 +115,13 @@ impl Clock {
         let deadline = Instant::now() + PATIENCE;
         loop {
             if let Ok(registers) = Registers::of(thread) {
-                let at = registers.instruction().wrapping_sub(start) as usize;
-                return !self.entries.iter().any(|entry| (entry + 1..entry + JUMP).contains(&at));
+                let is_within = |address: u64| {
+                    let at = address.wrapping_sub(start) as usize;
+                    self.entries.iter().any(|entry| (entry + 1..entry + JUMP).contains(&at))
+                };
+                // A signal handler returns to an address on the stack. None can lie within a jump that is there already.
+                let saved = if self.offset == 0 { Vec::new() } else { stack(thread, registers.stack()) };
+                return !saved.into_iter().chain([registers.instruction()]).any(is_within);
             }
             // One that sleeps in the kernel or is frozen stops before it returns.
             if state(thread) != Some('R') && Registers::of(thread).is_err() {
@@ -134,14 +139,16 @@ impl Touch for Clock {
     const MEANS: &'static str = "the vDSO of each process";
 
     fn adopt(&mut self, pid: i32) -> Result<bool> {
-        let Some(Range { start, .. }) = place(pid) else { return Ok(true) };
+        // A first thread that has ended has no memory any more.
+        let found = threads(pid).into_iter().find_map(|thread| Some((thread, place(thread)?.start)));
+        let Some((living, start)) = found else { return Ok(true) };
         if !threads(pid).into_iter().all(|thread| self.is_clear(thread, start)) {
             return Ok(false);
         }
-        match self.write(pid, start) {
+        match self.write(living, start) {
             Ok(()) => Ok(true),
             // It was in the middle of an exec, or of its end.
-            Err(_) if place(pid).is_none_or(|now| now.start != start) => Ok(false),
+            Err(_) if place(living).is_none_or(|now| now.start != start) => Ok(false),
             Err(error) => Err(failed(format!("change the vDSO of process {pid}"))(error)),
         }
     }
@@ -158,6 +165,14 @@ impl Touch for Clock {
         self.offset = 0;
         false
     }
+}
+
+/// The newest words on a thread's stack.
+fn stack(thread: i32, top: u64) -> Vec<u64> {
+    let mut words = vec![[0; 8]; 2048];
+    let read = File::open(format!("/proc/{thread}/mem"))
+        .and_then(|memory| memory.read_at(words.as_flattened_mut(), top & !7));
+    words.into_iter().take(read.unwrap_or(0) / 8).map(u64::from_ne_bytes).collect()
 }
 
 /// The addresses of a process's vDSO.

@@ -8,7 +8,7 @@ use gantry_linux::trace::{Registers, Stop, Until};
 use rustix::fd::{AsFd, AsRawFd};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
@@ -20,8 +20,6 @@ mod call {
     pub const SENDFILE: u64 = 40;
     pub const STATFS: u64 = 137;
     pub const FSTATFS: u64 = 138;
-    /// tuxcall, which no kernel has. It fails even if the injector dies before its end.
-    pub const NOTHING: u64 = 184;
     pub const SPLICE: u64 = 275;
     pub const FALLOCATE: u64 = 285;
     pub const PWRITEV: u64 = 296;
@@ -35,8 +33,8 @@ pub struct FullDisk {
     mount: Option<u64>,
     /// The type and the size of its file system, by which answers of statfs(2) are known.
     looks: (u64, u64),
-    /// Threads in a call that is refused.
-    refused: BTreeSet<i32>,
+    /// Threads in a call that is refused: which argument is the descriptor, and its value.
+    refused: BTreeMap<i32, (usize, u64)>,
 }
 
 /// An open file (proc_pid_fdinfo(5)).
@@ -74,30 +72,30 @@ impl FullDisk {
         Ok(Self {
             mount: Some(mount),
             looks: (system.f_type as u64, system.f_blocks),
-            refused: BTreeSet::new(),
+            refused: BTreeMap::new(),
         })
     }
 
-    /// Whether a call would let a file on the mount grow. As on a real disk, what is there can be overwritten.
-    fn grows(&self, thread: i32, registers: &Registers) -> Option<bool> {
+    /// The argument that names the file, if a call would let one on the mount grow. As on a real disk, what is there can be overwritten.
+    fn growing(&self, thread: i32, registers: &Registers) -> Option<usize> {
         const FALLOC_FL_PUNCH_HOLE: u64 = 2;
-        let [a, b, c, d, e, _] = registers.arguments();
-        // The descriptor, the offset unless it is the file's own, and the least length.
-        let (fd, offset, length) = match registers.call()? {
-            call::WRITE => (a, None, c),
-            call::PWRITE => (a, Some(d), c),
-            call::WRITEV => (a, None, 1),
-            call::PWRITEV | call::PWRITEV2 => (a, Some(d).filter(|offset| *offset != u64::MAX), 1),
-            call::SENDFILE => (a, None, d),
-            call::SPLICE | call::COPY_FILE_RANGE => (c, None, e),
-            call::FALLOCATE if b & FALLOC_FL_PUNCH_HOLE == 0 => (a, Some(c), d),
+        let [_, b, c, d, e, _] = registers.arguments();
+        // The place of the descriptor, the offset unless it is the file's own, and the least length.
+        let (index, offset, length) = match registers.call()? {
+            call::WRITE => (0, None, c),
+            call::PWRITE => (0, Some(d), c),
+            call::WRITEV => (0, None, 1),
+            call::PWRITEV | call::PWRITEV2 => (0, Some(d).filter(|offset| *offset != u64::MAX), 1),
+            call::SENDFILE => (0, None, d),
+            call::SPLICE | call::COPY_FILE_RANGE => (2, None, e),
+            call::FALLOCATE if b & FALLOC_FL_PUNCH_HOLE == 0 => (0, Some(c), d),
             _ => return None,
         };
-        let opened = Opened::read(thread, fd as i32).filter(|opened| Some(opened.mount) == self.mount)?;
-        let file =
-            fs::metadata(format!("/proc/{thread}/fd/{}", fd as i32)).ok().filter(fs::Metadata::is_file)?;
+        let fd = registers.arguments()[index] as i32;
+        let opened = Opened::read(thread, fd).filter(|opened| Some(opened.mount) == self.mount)?;
+        let file = fs::metadata(format!("/proc/{thread}/fd/{fd}")).ok().filter(fs::Metadata::is_file)?;
         let end = offset.unwrap_or(opened.position).saturating_add(length);
-        Some(length > 0 && (opened.flags & OFlags::APPEND.bits() != 0 || end > file.len()))
+        (length > 0 && (opened.flags & OFlags::APPEND.bits() != 0 || end > file.len())).then_some(index)
     }
 
     /// Changes the answer of statfs(2) at this address. It begins with type, size of a block, blocks, free ones and available ones.
@@ -109,19 +107,23 @@ impl FullDisk {
         ((kind, blocks) == self.looks).then(|| memory.write_all_at(&[0; 16], address + 24).ok())?
     }
 
-    /// `None` where the thread was killed meanwhile.
+    /// `None` where nothing is to do, or the thread was killed meanwhile.
     fn at_call(&mut self, thread: i32) -> Option<()> {
         let mut registers = Registers::of(thread).ok()?;
         let error = |errno: Errno| -i64::from(errno.raw_os_error());
-        if self.refused.remove(&thread) {
+        if let Some((index, fd)) = self.refused.remove(&thread) {
+            registers.set_argument(index, fd);
             registers.set_result(error(Errno::NOSPC));
             registers.store(thread).ok()?;
         } else if registers.result() == 0 && matches!(registers.call(), Some(call::STATFS | call::FSTATFS)) {
             self.hide_room(thread, registers.arguments()[1]);
-        } else if registers.result() == error(Errno::NOSYS) && self.grows(thread, &registers) == Some(true) {
-            registers.set_call(call::NOTHING);
+        } else if registers.result() == error(Errno::NOSYS) {
+            let index = self.growing(thread, &registers)?;
+            let fd = registers.arguments()[index];
+            // The call stays the same, because a seccomp filter may kill for another. It fails even if the injector dies now.
+            registers.set_argument(index, u64::MAX);
             registers.store(thread).ok()?;
-            self.refused.insert(thread);
+            self.refused.insert(thread, (index, fd));
         }
         Some(())
     }

@@ -65,7 +65,7 @@ pub struct Orders {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Survey {
-    /// Its containers that run, are paused, or wait for their restart.
+    /// Its containers that run, are paused, or wait for their restart. Also those outside services that have ended during a fault.
     pub containers: Vec<Seen>,
     /// Injections that last.
     pub injections: Vec<Injection>,
@@ -94,6 +94,8 @@ pub struct Seen {
     pub labels: BTreeMap<String, String>,
     /// Whether it runs, and has passed its health check if it has one.
     pub is_healthy: bool,
+    /// The id of the container or sandbox whose network namespace it has, if that is not its own.
+    pub network_of: Option<String>,
     /// Its addresses.
     pub addresses: Vec<SeenAddress>,
 }

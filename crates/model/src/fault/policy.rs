@@ -6,8 +6,11 @@ use std::time::Duration;
 
 /// The shortest round. The nodes have to be asked first.
 const SHORTEST: Duration = Duration::from_secs(1);
-/// So many probes a fault may have.
+/// The round of a signal whose length is not given.
+const ONE_KILL: Duration = Duration::from_secs(3);
+/// So many probes and ports a fault may have.
 const PROBES: usize = 16;
+const PORTS: usize = 64;
 
 /// What a fault does, to whom, when, and within which budget.
 #[derive(Debug, Clone, PartialEq)]
@@ -128,6 +131,12 @@ impl Policy {
         policy.check().map(|()| policy)
     }
 
+    /// Whether a report has something to check.
+    pub fn expects(&self) -> bool {
+        let Expectations { max_failed, max_answer_time } = self.expectations;
+        max_failed.is_some() || max_answer_time.is_some() || !self.schedule.recovery.is_zero()
+    }
+
     fn check(&self) -> Result<(), InvalidFault> {
         let (on_nodes, effect) = (self.target.means_nodes(), &self.effect);
         let refuse = |key, why: &str| Err(InvalidFault::new(key, why));
@@ -149,6 +158,9 @@ impl Policy {
         if self.budget.most(1) == 0 {
             return refuse("max", "nobody could be hit");
         }
+        if self.ports.len() > PORTS {
+            return refuse("port", &format!("a fault has {PORTS} at most"));
+        }
         if self.probes.len() > PROBES {
             return refuse("probe", &format!("a fault has {PROBES} at most"));
         }
@@ -167,6 +179,7 @@ impl Schedule {
             (_, Some(_), None) => {
                 return refuse("duration", "a fault needs an end: say for how long it is repeated");
             }
+            (None, None, None) if matches!(effect, Effect::Kill(_)) => (ONE_KILL, ONE_KILL),
             (None, None, None) => {
                 return refuse("for", "a fault needs an end: say how long it lasts, such as 30s");
             }

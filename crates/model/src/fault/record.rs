@@ -41,9 +41,9 @@ impl Tally {
         self.failed as f64 / self.count.max(1) as f64
     }
 
-    /// The same as a percentage, to a hundredth.
+    /// The same as a percentage, to a hundredth. It is 0% only if none failed.
     pub fn failed_percent(&self) -> String {
-        percent((self.failed_share() * 1e4).ceil() / 1e4)
+        percent((self.failed_share() * 1e4).round().max(f64::from(self.failed > 0)) / 1e4)
     }
 }
 
@@ -78,6 +78,15 @@ pub enum Happening {
     HeldBack {
         /// The round.
         round: u64,
+        /// Why.
+        detail: String,
+    },
+    /// This node leads, and counts health and requests from now on. Nobody does that during an election.
+    Watching,
+    /// A probe has failed for a reason for the first time.
+    ProbeFailed {
+        /// The probe.
+        subject: String,
         /// Why.
         detail: String,
     },

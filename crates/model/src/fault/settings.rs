@@ -184,7 +184,9 @@ impl Reader {
 pub(super) fn share(text: &str) -> Result<f64, String> {
     let percent = text.strip_suffix('%').and_then(|number| number.trim_end().parse::<f64>().ok());
     let percent = percent.filter(|percent| (0.0..=100.0).contains(percent));
-    percent.map(|percent| percent / 100.0).ok_or_else(|| format!("{text:?} is no percentage from 0% to 100%"))
+    percent
+        .map(|percent| percent / 100.0)
+        .ok_or_else(|| format!("{text:?} is no percentage from 0% to 100%, such as 5%"))
 }
 
 /// Prints a part of one as a percentage.

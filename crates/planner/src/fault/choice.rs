@@ -11,6 +11,11 @@ use gantry_model::id::{ConfigId, NodeId};
 use gantry_model::subnet::Subnet;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Managers bear so much between them. Without their majority the stop button would not reach a node.
+const MILD_LATENCY: Duration = Duration::from_millis(250);
+const MILD_LOSS: f64 = 0.1;
 
 /// What should be done now.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -90,7 +95,7 @@ pub fn decide(scene: &Scene, faults: &[Stored], now: Timestamp) -> Decision {
 }
 
 impl<'s> Choice<'s> {
-    /// Keeps a fault's injections, unless too few containers are whole by now.
+    /// Keeps a fault's injections, unless too few containers are whole by now, or a victim is exempt.
     fn go_on(&mut self, round: &Round<'s>) {
         let policy = &round.fault.policy;
         for host in &self.scene.hosts {
@@ -103,7 +108,7 @@ impl<'s> Choice<'s> {
                 self.hit.entry(place.key()).or_default().push(&policy.effect);
             }
             for place in places(&host.injections) {
-                match self.keeps_enough(policy, place) {
+                match self.spares_exempt(policy, place).and_then(|()| self.keeps_enough(policy, place)) {
                     Ok(()) => self.inject(round, place),
                     Err(why) => self.hold_back(round, format!("{} is let go: {why}", victim(place).name)),
                 }
@@ -159,17 +164,11 @@ impl<'s> Choice<'s> {
 
     fn allows(&self, policy: &Policy, place: Place<'s>) -> Result<(), String> {
         let (host, name) = (place.host, victim(place).name);
-        let is_exempt = match place.member {
-            Some(member) => self.scene.is_exempt(host, member),
-            None => {
-                host.labels.contains_key(EXEMPT_LABEL)
-                    || host.members.iter().any(|member| self.scene.is_exempt(host, member))
-            }
-        };
-        if is_exempt {
-            return Err(format!("{name} is protected by the label {EXEMPT_LABEL}"));
+        self.spares_exempt(policy, place)?;
+        if !host.answers {
+            return Err(format!("{name} does not answer, perhaps because it has this fault already"));
         }
-        if !host.answers || place.member.is_some_and(|member| !member.seen.is_healthy) {
+        if place.member.is_some_and(|member| !member.seen.is_healthy) {
             return Err(format!("{name} is not healthy"));
         }
         if let Some(other) =
@@ -194,6 +193,22 @@ impl<'s> Choice<'s> {
             self.keeps_majority(policy, place, &peers.unwrap_or_default())?;
         }
         self.keeps_enough(policy, place)
+    }
+
+    fn spares_exempt(&self, policy: &Policy, place: Place<'s>) -> Result<(), String> {
+        let host = place.host;
+        let has_packets = policy.effect.direction().is_some() || matches!(policy.effect, Effect::Dns { .. });
+        let suffers = |other: &&Member| {
+            place.member.is_none_or(|own| {
+                own.seen.id == other.seen.id || has_packets && own.network() == other.network()
+            })
+        };
+        match host.labels.contains_key(EXEMPT_LABEL)
+            || host.members.iter().filter(suffers).any(|member| self.scene.is_exempt(host, member))
+        {
+            true => Err(format!("{} is protected by the label {EXEMPT_LABEL}", victim(place).name)),
+            false => Ok(()),
+        }
     }
 
     /// The name and the size of the group of `one`, and how many of it are whole if `victim` is hit. Nodes, and containers outside
@@ -246,8 +261,10 @@ impl<'s> Choice<'s> {
     /// No fault parts so many managers from the others that they can't decide any more.
     fn keeps_majority(&self, policy: &Policy, victim: Place<'s>, peers: &[Subnet]) -> Result<(), String> {
         let parts = match policy.effect {
-            Effect::Loss(share, _) => share >= 0.5,
-            ref other => matches!(other, Effect::Cut(_) | Effect::NodeDown),
+            Effect::Latency { delay, jitter } => delay + jitter > MILD_LATENCY,
+            Effect::Loss(share, _) => share > MILD_LOSS,
+            Effect::Duplicate(_) | Effect::Reorder(_) | Effect::Dns { .. } | Effect::Cpu(_) => false,
+            _ => true,
         };
         let hosts = &self.scene.hosts;
         let is_peer =
@@ -255,7 +272,7 @@ impl<'s> Choice<'s> {
         let managers = hosts.iter().filter(|host| host.is_manager).map(|host| Place { host, member: None });
         let whole = managers.clone().filter(|place| self.is_whole(*place, victim)).count();
         if parts && victim.host.is_manager && hosts.iter().any(is_peer) && whole * 2 <= managers.count() {
-            return Err(format!("the managers would lose their majority without {}", victim.host.name));
+            return Err(format!("the managers might lose their majority without {}", victim.host.name));
         }
         Ok(())
     }

@@ -56,6 +56,7 @@ fn health(entries: &[Entry], end: Timestamp) -> Vec<HealthRow> {
 
 fn unmet(stored: &Stored, report: &Report) -> Vec<String> {
     let (policy, state) = (&stored.policy, report.fault.state);
+    let given = |key: &str| stored.spec.settings.0.get(key).map(|values| values.concat()).unwrap_or_default();
     let mut unmet = Vec::new();
     // A game day in which nothing happened proves nothing.
     if state.is_over() && !report.entries.iter().any(|entry| matches!(entry.what, Happening::Began { .. })) {
@@ -63,22 +64,23 @@ fn unmet(stored: &Stored, report: &Report) -> Vec<String> {
     }
     if let Some(most) = policy.expectations.max_failed {
         if state.is_over() && report.requests.iter().all(|row| row.in_rounds.count == 0) {
-            unmet.push("max-failed is not shown: no request was counted during a round".to_owned());
+            unmet.push("no request was counted during a round, so max-failed can't be checked".to_owned());
         }
         for RequestRow { subject, in_rounds, .. } in
             report.requests.iter().filter(|row| row.in_rounds.failed_share() > most)
         {
             let (failed, count, percent) = (in_rounds.failed, in_rounds.count, in_rounds.failed_percent());
-            unmet.push(format!("{failed} of {count} requests to {subject} failed during the rounds ({percent}), more than max-failed"));
+            unmet.push(format!("{failed} of {count} requests to {subject} failed during the rounds ({percent}), and max-failed is {}", given("max-failed")));
         }
     }
     for row in &report.requests {
         let slowest = Duration::from_millis((row.in_rounds.slowest.max(row.otherwise.slowest) * 1e3) as u64);
         if policy.expectations.max_answer_time.is_some_and(|most| slowest > most) {
             unmet.push(format!(
-                "a request to {} took {}, more than max-answer-time",
+                "a request to {} took {}, and max-answer-time is {}",
                 row.subject,
-                duration::format(slowest)
+                duration::format(slowest),
+                given("max-answer-time")
             ));
         }
     }

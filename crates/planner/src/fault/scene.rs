@@ -54,6 +54,11 @@ pub(super) struct Member {
 }
 
 impl Member {
+    /// The same for all containers of a node that share a network namespace.
+    pub fn network(&self) -> &str {
+        self.seen.network_of.as_deref().unwrap_or(&self.seen.id)
+    }
+
     /// The name of the containers that do the same work; `None` if it stands alone.
     pub fn group(&self) -> Option<&str> {
         self.service.as_deref().or(self.seen.compose_service.as_deref())

@@ -129,6 +129,27 @@ fn a_kill_happens_once_in_a_round_whoever_leads() {
 }
 
 #[test]
+fn only_mild_faults_hit_most_managers() {
+    for (effect, count) in
+        [("latency 100ms", 3), ("loss 5%", 3), ("latency 20s", 1), ("bandwidth 8kbit", 1), ("loss 49%", 1)]
+    {
+        let all = fault("f", &format!("target node=n1; target node=n2; target node=n3; max all; {effect}"));
+        assert_eq!(victims(&decide(&scene(), &[all], at(1))).len(), count, "{effect}");
+    }
+}
+
+#[test]
+fn an_exempt_container_protects_its_network_and_a_late_label_frees_a_victim() {
+    let (mut scene, cut) = (scene(), [fault("f", "target container=web1; cut")]);
+    scene.hosts[0].members[0].seen.network_of = Some("db1".into());
+    let first = decide(&scene, &cut, at(1));
+    obey(&mut scene, &first);
+    scene.hosts[0].members[1].seen.labels.insert(EXEMPT_LABEL.into(), String::new());
+    assert!(why(&decide(&scene, &cut, at(2))).contains("web1 is let go: web1 is protected"));
+    assert_eq!(victims(&decide(&scene, &[fault("g", "target container=web1; pause")], at(2))), ["web1"]);
+}
+
+#[test]
 fn the_managers_keep_their_majority_and_services_their_tasks() {
     let down = |more: &str| {
         decide(
@@ -193,8 +214,8 @@ fn a_report_adds_the_record_up_and_names_what_was_not_met() {
         report.unmet,
         [
             "the fault has hit nobody",
-            "2 of 100 requests to http://a/ failed during the rounds (2%), more than max-failed",
-            "a request to http://a/ took 1.5s, more than max-answer-time",
+            "2 of 100 requests to http://a/ failed during the rounds (2%), and max-failed is 1%",
+            "a request to http://a/ took 1.5s, and max-answer-time is 1s",
             "2 of 3 of web were healthy when the time for recovery was over",
         ]
     );

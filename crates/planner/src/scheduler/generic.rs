@@ -59,9 +59,12 @@ pub fn share(wanted: &[GenericResource], seen: Seen<'_>) -> Option<Vec<GenericRe
 
 /// What a waiting task is told about the kinds that it wants: who has them, or that nobody offers them.
 pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[Seen<'s>]) -> String {
-    let offers = |kind: &str| {
-        let mut all = state.nodes().iter().flat_map(|node| &node.description.resources.generic_resources);
-        all.any(|one| one.kind() == kind)
+    let most = |kind: &str| {
+        let offered = state.nodes().iter().map(|node| &node.description.resources.generic_resources);
+        offered
+            .map(|all| all.iter().filter(|one| one.kind() == kind).map(GenericResource::count).sum())
+            .max()
+            .unwrap_or(0)
     };
     let mut said = Vec::new();
     for seen in nodes.iter().filter(|seen| share(wanted, **seen).is_none()) {
@@ -77,11 +80,19 @@ pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[Seen<'
         let more = said.split_off(NAMED).len();
         said.push(format!("{more} more are taken"));
     }
-    let missing = |one: &GenericResource| match gantry_model::class::is_link(one.kind()) {
-        true => format!("no node offers {} (start a daemon with --network-rate)", one.kind()),
-        false => format!("no node offers {}", one.kind()),
+    let rate = |kbit: i64| gantry_model::rate::format(kbit.unsigned_abs().saturating_mul(1000));
+    let missing = |one: &GenericResource| match (most(one.kind()), gantry_model::class::is_link(one.kind())) {
+        (most, _) if most >= one.count() => None,
+        (0, true) => Some(format!("no node offers {} (start a daemon with --network-rate)", one.kind())),
+        (0, false) => Some(format!("no node offers {}", one.kind())),
+        (most, true) => Some(format!(
+            "its class promises {} ({}), and no node can promise more than {}",
+            rate(one.count()),
+            one.kind().trim_end_matches("-kbit"),
+            rate(most)
+        )),
+        (_, false) => None,
     };
-    let absent = wanted.iter().filter(|one| one.count() > 0 && !offers(one.kind()));
-    let said: Vec<String> = absent.map(missing).chain(said).collect();
+    let said: Vec<String> = wanted.iter().filter_map(missing).chain(said).collect();
     if said.is_empty() { String::new() } else { format!(": {}", said.join(", ")) }
 }

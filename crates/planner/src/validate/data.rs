@@ -36,6 +36,7 @@ pub fn secret_spec(
 /// Checks a config that is to be created or to replace `existing`. Only the labels of an existing config may
 /// change.
 pub fn config_spec(state: &State, wanted: DataSpec, existing: Option<&Config>) -> Result<DataSpec, Invalid> {
+    crate::class::check(&wanted)?;
     if let Some(existing) = existing {
         return only_labels(wanted, &existing.spec);
     }

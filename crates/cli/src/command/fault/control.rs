@@ -4,9 +4,10 @@ use super::{path, warn};
 use crate::client::Call;
 use crate::command::each::each;
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use clap::Args;
 use gantry_model::fault::Outcome;
+use std::cell::Cell;
 
 /// Arguments of `stop`.
 #[derive(Debug, Args)]
@@ -27,20 +28,31 @@ pub struct Remove {
     names: Vec<String>,
 }
 
-/// Stops faults.
+/// Stops faults. Fails unless all nodes are known to have let go.
 pub async fn stop(arguments: Stop, context: &Context) -> Result<()> {
     let names = if arguments.all { vec!["_all".to_owned()] } else { arguments.names };
-    each(&names, async |name| ask(Call::post(path(name, "/stop")), context).await).await
+    let is_unsure = Cell::new(false);
+    let stop = async |name: &str| {
+        let outcome = ask(Call::post(path(name, "/stop")), context).await?;
+        is_unsure.set(is_unsure.get() || !outcome.warnings.is_empty());
+        Ok(lines(&outcome))
+    };
+    each(&names, stop).await?;
+    Error::exit(i64::from(is_unsure.get()))
 }
 
 /// Removes faults.
 pub async fn remove(arguments: Remove, context: &Context) -> Result<()> {
-    each(&arguments.names, async |name| ask(Call::delete(path(name, "")), context).await).await
+    each(&arguments.names, async |name| Ok(lines(&ask(Call::delete(path(name, "")), context).await?))).await
 }
 
-/// Prints the warnings of the answer, and returns the names.
-pub async fn ask(call: Call, context: &Context) -> Result<Option<String>> {
+/// Prints the warnings of the answer.
+pub async fn ask(call: Call, context: &Context) -> Result<Outcome> {
     let outcome: Outcome = context.client.json(call).await?;
     warn(&outcome.warnings);
-    Ok(Some(outcome.faults.join("\n")).filter(|names| !names.is_empty()))
+    Ok(outcome)
+}
+
+fn lines(outcome: &Outcome) -> Option<String> {
+    Some(outcome.faults.join("\n")).filter(|names| !names.is_empty())
 }

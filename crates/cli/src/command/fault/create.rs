@@ -1,13 +1,18 @@
 //! `gantry fault create`
 
-use super::{FAULTS, game_day};
+use super::{FAULTS, game_day, path, report};
 use crate::client::{Call, Query};
 use crate::command::compose::project::ensure_cluster;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use gantry_model::fault::{FaultSpec, KEYS, Settings};
+use gantry_model::fault::{FaultSpec, Happening, KEYS, Report, Settings};
+use std::time::Duration;
+
+/// How long the first victims may take to show in the record, and how often it is read.
+const PATIENCE: Duration = Duration::from_secs(3);
+const STEP: Duration = Duration::from_millis(200);
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -26,6 +31,9 @@ pub struct Arguments {
     /// Show what it does until it is over, and give its report; Ctrl-C stops it
     #[arg(short, long)]
     wait: bool,
+    /// Do not wait to see whom it hits first
+    #[arg(short, long, conflicts_with = "wait")]
+    detach: bool,
     #[command(flatten)]
     flags: Flags,
 }
@@ -76,7 +84,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         labels: arguments.label.iter().map(label).collect(),
         settings: arguments.flags.0,
     };
-    spec.policy().map_err(|error| Error::invalid(format!("invalid fault {}: {error}", spec.name)))?;
+    let policy =
+        spec.policy().map_err(|error| Error::invalid(format!("invalid fault {}: {error}", spec.name)))?;
     ensure_cluster(context).await?;
     let query = Query::new().flag("replace", arguments.replace);
     if arguments.wait {
@@ -84,5 +93,27 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     context.client.act(Call::post(FAULTS).query(query).json(&spec)).await?;
     table::line(&spec.name);
+    if !arguments.detach && policy.schedule.after.is_zero() {
+        // The fault is there, whatever becomes of this. It may have cut off a node that has a part of the record.
+        let _ = tokio::time::timeout(PATIENCE, tell_begin(&spec.name, context)).await;
+    }
     Ok(())
+}
+
+/// Says whom a new fault hits, or why nobody.
+async fn tell_begin(name: &str, context: &Context) -> Result<()> {
+    loop {
+        let Report { mut entries, .. } = context.client.get(path(name, "/report")).await?;
+        entries.retain(|entry| {
+            matches!(
+                entry.what,
+                Happening::Began { .. } | Happening::Failed { .. } | Happening::HeldBack { .. }
+            )
+        });
+        if !entries.is_empty() {
+            entries.iter().filter_map(report::line).for_each(|line| eprintln!("{}", line[2]));
+            return Ok(());
+        }
+        tokio::time::sleep(STEP).await;
+    }
 }

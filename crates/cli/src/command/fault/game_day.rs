@@ -5,6 +5,7 @@ use crate::client::{Call, Query};
 use crate::command::compose::project::ensure_cluster;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::table;
 use crate::terminal::interrupted;
 use clap::Args;
 use gantry_model::fault::{Entry, FaultSpec, Happening, Report, Settings};
@@ -23,7 +24,7 @@ const ABSENCE: Duration = Duration::from_secs(60);
 /// Arguments.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Only check the file against the cluster
+    /// Only check the file against the cluster, and list its faults
     #[arg(long)]
     check: bool,
     /// Format the report: 'json' or a Go template
@@ -54,7 +55,11 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     for spec in &faults {
         context.client.act(Call::post(FAULTS).query(query.clone().flag("check", true)).json(spec)).await?;
     }
-    if arguments.check { Ok(()) } else { play(&faults, query, arguments.format.as_deref(), context).await }
+    if arguments.check {
+        faults.iter().for_each(|spec| table::line(&spec.name));
+        return Ok(());
+    }
+    play(&faults, query, arguments.format.as_deref(), context).await
 }
 
 fn read(file: &Path) -> Result<Vec<FaultSpec>> {

@@ -60,7 +60,10 @@ fn text(report: &Report, lines: &[Vec<String>]) -> String {
         list::target(&spec.settings)
     );
     let verdict = match report.unmet.as_slice() {
-        [] if state.is_over() => "PASSED\n".to_owned(),
+        [] if state.is_over() && spec.policy().is_ok_and(|policy| policy.expects()) => "PASSED\n".to_owned(),
+        [] if state.is_over() => {
+            "DONE: it has no expectation (max-failed, max-answer-time, recovery)\n".to_owned()
+        }
         unmet => unmet.iter().map(|why| format!("FAILED: {why}\n")).collect(),
     };
     let requests = report.requests.iter().flat_map(|row| {
@@ -72,7 +75,7 @@ fn text(report: &Report, lines: &[Vec<String>]) -> String {
     });
     let health = report.health.iter().map(|row| {
         let counts = [row.desired, row.lowest, row.last].map(|count| count.to_string());
-        [&[row.subject.clone()], &counts[..], &[seconds(row.seconds_short.round())]].concat()
+        [std::slice::from_ref(&row.subject), &counts[..], &[seconds(row.seconds_short.round())]].concat()
     });
     let parts = [
         head,
@@ -117,6 +120,8 @@ pub fn line(entry: &Entry) -> Option<Vec<String>> {
         Happening::Ended { victim, detail } => format!("{victim} is released: {detail}"),
         Happening::Failed { victim, detail } => format!("the fault fails on {victim}: {detail}"),
         Happening::HeldBack { round, detail } => format!("round {round} is held back: {detail}"),
+        Happening::Watching => format!("{} leads, and counts health and requests from now on", entry.node),
+        Happening::ProbeFailed { subject, detail } => format!("a request to {subject} fails: {detail}"),
         Happening::Stopped => "the fault is stopped".to_owned(),
         Happening::Health { subject, healthy, desired } => {
             format!("{subject}: {healthy} of {desired} healthy")
