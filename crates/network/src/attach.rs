@@ -235,6 +235,7 @@ impl Networks {
             Wiring::Sublink { parent, kind, mtu } => {
                 let mac = Mac::parse(&endpoint.mac);
                 self.host.plug_sublink(netns, parent, *kind, &endpoint.interface, mac)?;
+                netns.run(|| host::announce_addresses(&endpoint.interface))??;
                 *mtu
             }
             Wiring::Plugin { .. } => {

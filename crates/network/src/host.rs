@@ -508,6 +508,15 @@ pub fn allow_ipv6(link: &str) -> Result<()> {
     Ok(())
 }
 
+/// Makes a link in the calling thread's namespace tell its neighbours its addresses when it comes up. A switch may still
+/// know them at another node.
+pub fn announce_addresses(link: &str) -> Result<()> {
+    sysctl::write(&format!("net/ipv4/conf/{link}/arp_notify"), "1")?;
+    // A kernel may lack IPv6.
+    let _ = sysctl::write(&format!("net/ipv6/conf/{link}/ndisc_notify"), "1");
+    Ok(())
+}
+
 /// The first refusal of a batch.
 pub fn first(refused: Vec<gantry_linux::netlink::Error>) -> Result<(), gantry_linux::netlink::Error> {
     refused.into_iter().next().map_or(Ok(()), Err)
