@@ -167,9 +167,13 @@ fn failures(nodes: &Nodes) {
     nodes.start_daemon(from);
     wait::until("the task goes on", SOON, || wait::that(!is_paused(), "it is frozen"));
     assert_eq!(callers.each_mut().map(Caller::answer), before);
-    assert_eq!(web.containers_on(from), [old]);
-    set_criu("");
-    nodes.cli(1).ok(&format!("move web {target}"));
+    assert_eq!(web.containers_on(from), std::slice::from_ref(&old));
+    // A second command disturbs no move that is under way.
+    let mut client = nodes.cli(1).spawn(&format!("move web {target}"));
+    wait::until("the task is frozen", SOON, || wait::that(is_paused(), "it runs"));
+    let refusal = nodes.cli(1).fails(&format!("move web {target}")).err;
+    assert!(refusal.contains("moving already"), "{refusal}");
+    assert!(wait::finish(&mut client).expect("the client's end").status.success());
     assert_eq!(callers.each_mut().map(Caller::ask), before);
 }
 
@@ -187,4 +191,13 @@ fn refusals(nodes: &Nodes) {
         assert!(refusal.contains(why), "{refusal}");
         assert_eq!(web.containers(), [old].into());
     }
+    let web = nodes.service("web").create();
+    let (from, old) = web.container();
+    let refusal = || nodes.cli(1).fails(&format!("move web {}", nodes.hostname(3 - from))).err;
+    nodes.cli(1).ok("fault create late --target service=web --clock 1h --for 5m");
+    wait::until("the fault has begun", SOON, || wait::that(!nodes.cli(1).ok("fault ps -q").is_empty(), "no"));
+    assert!(refusal().contains("traces it"));
+    nodes.cli(1).ok("fault rm late");
+    nodes.docker(from).ok(&format!("exec {old} busybox truncate -s 8000G /tmp/holes"));
+    assert!(refusal().contains("holes included"));
 }

@@ -12,6 +12,7 @@ pub const CASES: &[Case<Nodes>] = &[
     ("a game with 500 open connections is updated, and none breaks", five_hundred),
     ("the old program goes on if the new one crashes, hangs or never gets ready", new_one_fails),
     ("a hand-over ends well although the daemon dies in the middle", daemon_dies),
+    ("an update that overtakes another takes the state from who has it", overtaken),
     ("the script of the tutorial hands over through the folder, without sockets", script),
 ];
 
@@ -95,6 +96,30 @@ fn daemon_dies(nodes: &Nodes) {
         await_update(nodes, &game, "completed");
     }
     assert_eq!(versions([players]), [1, 2, 3]);
+}
+
+fn overtaken(nodes: &Nodes) {
+    // A slow program looks at its folder late, and ignores the signal to stop until then.
+    let script = "until [ -z \"$SLOW\" -o -e /tmp/go ]; do sleep 0.02; done; exec /sample-server game";
+    let game = open(nodes, game(nodes).flags(BY_SIGNAL).flags("--stop-signal SIGWINCH").runs_script(script));
+    let (old, players, docker) = (game.containers(), players(nodes, 1, 8080, 10), nodes.docker(HOME));
+    let next = |known: &BTreeSet<String>| {
+        wait::until("another program runs", SOON, || {
+            game.containers().difference(known).next().cloned().ok_or("none".to_owned())
+        })
+    };
+    begin_update(nodes, 2, "--env-add SLOW=1");
+    let second = next(&old);
+    begin_update(nodes, 3, "");
+    let third = next(&old.into_iter().chain([second.clone()]).collect());
+    let outcome = docker.ok_args(&["exec", &second, "sh", "-c", "busybox readlink $GANTRY_HANDOVER/outcome"]);
+    assert_eq!(outcome.trim(), "kept");
+    docker.ok(&format!("exec {third} busybox touch /tmp/go"));
+    wait::until("the third one answers", SOON, || {
+        wait::that(nodes.from_outside("http://NODE2:8080/").ends_with("version=3\n"), "no")
+    });
+    assert_eq!(versions([players])[0], 1);
+    docker.try_run(["kill", &second, &third]);
 }
 
 /// The script in docs/handover.md.

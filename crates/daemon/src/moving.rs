@@ -8,7 +8,7 @@ use crate::http::ApiError;
 use axum::body::Body;
 use gantry_model::id::TaskId;
 use gantry_model::task::{Task, TaskState};
-use gantry_planner::moving::{PREPARING, find_task};
+use gantry_planner::moving::{PREPARING, arrives, find_task};
 use http::{Method, Request};
 use serde::Serialize;
 use std::time::{Duration, Instant};
@@ -45,13 +45,22 @@ pub async fn carry_out(
     let moved = async {
         let state = daemon.cluster.state().await?;
         let old = find_task(&state, task).map_err(gantry_cluster::Error::from)?;
+        // A new move gives an earlier one up. It should not, if that has frozen the task already.
+        if let Some(earlier) =
+            state.tasks_of_service(&old.service_id).find(|one| arrives(one) && one.slot == old.slot)
+        {
+            Move { daemon, old: &old, new: &earlier.id }.check(&old).await?;
+        }
         let new = daemon.cluster.begin_move(&old.id, node).await?;
         let paused = Move { daemon, old: &old, new: &new }.whole(timeout).await?;
         let name = reached(daemon, &new, TaskState::Running, PATIENCE).await?.container_name();
         Ok(Moved { task_id: new, name, paused_ms: paused.as_millis() })
     };
-    let named =
-        |error: ApiError| ApiError::new(error.status, format!("move {task} to {node}: {}", error.message));
+    let named = |error: ApiError| {
+        // Only Docker's clients expect the prefix of gRPC.
+        let why = error.message.split_once(" desc = ").map_or(&*error.message, |(_, why)| why);
+        ApiError::new(error.status, format!("move {task} to {node}: {why}"))
+    };
     moved.await.map_err(named)
 }
 
@@ -85,7 +94,8 @@ impl Move<'_> {
         };
         // A write without an answer may have happened. Then the old container must not go on.
         if cluster.give_up_move(self.new).await.is_ok() || !is_carried {
-            let resume = self.ask(self.old, Method::DELETE, "", Body::empty());
+            let query = format!("?move={}", self.new);
+            let resume = self.ask(self.old, Method::DELETE, &query, Body::empty());
             if let Err(error) = within(PATIENCE, "let the task go on", resume).await {
                 tracing::warn!(task = %self.old.id, error = error.message, "a task stays frozen until its time is over");
             }
@@ -95,13 +105,9 @@ impl Move<'_> {
 
     /// Does all that needs no pause. Returns the new task.
     async fn prepare(&self) -> Result<Task, ApiError> {
-        let image = async |task: &Task| {
-            let answer = async { text(self.ask(task, Method::GET, "", Body::empty()).await?).await };
-            within(PATIENCE, "check a node", answer).await
-        };
-        let here = image(self.old).await?;
+        let here = self.check(self.old).await?;
         let new = reached(self.daemon, self.new, TaskState::Ready, PREPARING).await?;
-        if image(&new).await? != here {
+        if self.check(&new).await? != here {
             return Err(ApiError::conflict(
                 "the two nodes have different images under the name in the service",
             ));
@@ -109,8 +115,14 @@ impl Move<'_> {
         Ok(new)
     }
 
+    /// Asks the node of a task whether its container can take part. Returns the id of its image.
+    async fn check(&self, task: &Task) -> Result<String, ApiError> {
+        let answer = async { text(self.ask(task, Method::GET, "", Body::empty()).await?).await };
+        within(PATIENCE, "check a node", answer).await
+    }
+
     async fn carry(&self, new: &Task, limit: Duration) -> Result<(), ApiError> {
-        let query = format!("?timeout={}ms", limit.as_millis());
+        let query = format!("?move={}&timeout={}ms", self.new, limit.as_millis());
         let archive = self.ask(self.old, Method::POST, &query, Body::empty()).await?;
         self.ask(new, Method::PUT, "", archive).await.map(drop)
     }

@@ -168,11 +168,11 @@ pub fn tree_size(path: &Path) -> Result<u64> {
         other => other.map_err(opening)?,
     };
     let mut counted = HashSet::new();
-    let mut size = 0;
+    let mut size = 0_u64;
     for found in walk(&root).map_err(packing)? {
         let again = found.stat.st_nlink > 1 && !counted.insert((found.stat.st_dev, found.stat.st_ino));
         if found.kind() == FileType::RegularFile && !again {
-            size += u64::try_from(found.stat.st_size).unwrap_or(0);
+            size = size.saturating_add(u64::try_from(found.stat.st_size).unwrap_or(0));
         }
     }
     Ok(size)

@@ -129,7 +129,9 @@ fn successor(old: &Task, now: Timestamp) -> Task {
 pub fn finish(state: &State, task: &TaskId) -> Result<Vec<Change>, Invalid> {
     let new = state.task(task).filter(|new| arrives(new) && new.status.state == TaskState::Ready);
     let Some(old) = new.and_then(|new| holder(state, new)) else {
-        return Err(Invalid::Precondition("one of the two tasks has been stopped meanwhile".to_owned()));
+        return Err(Invalid::Precondition(
+            "an update or another move has stopped one of the two tasks".to_owned(),
+        ));
     };
     Ok(vec![
         Change::Desire { task: old.id.clone(), state: TaskState::Shutdown },

@@ -455,8 +455,9 @@ impl Controller {
             // An earlier daemon has started it, and a user or a move has frozen it since.
             return Ok(());
         }
-        if task.moved_from.is_some() {
-            self.engine.containers.resume(view.id.as_str()).await.map_err(failed)?;
+        if task.moved_from.is_some() && view.state.status == ContainerStatus::Running {
+            // It has served a moment ago, and its first health check may be a long interval away.
+            return self.engine.containers.resume(view.id.as_str(), None).await.map_err(failed);
         }
         handover::announce(&self.engine, &view).await?;
         match self.engine.containers.start(view.id.as_str()).await {

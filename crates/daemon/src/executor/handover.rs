@@ -88,12 +88,11 @@ fn elders(engine: &Engine, own: &ContainerView) -> Vec<ContainerView> {
 }
 
 /// The container that has the state. One that is still waiting for it has been overtaken, and gets it no more.
-fn predecessor(engine: &Engine, own: &ContainerView) -> Option<(ContainerView, Folder)> {
-    let with_folder = |view| folder_of(engine, &view).map(|folder| (view, folder));
-    elders(engine, own)
-        .into_iter()
-        .filter_map(with_folder)
-        .find(|(_, folder)| folder.give_up() != Outcome::Kept)
+fn predecessor(engine: &Engine, own: &ContainerView) -> Option<ContainerView> {
+    let has_state = |view: &ContainerView| {
+        folder_of(engine, view).is_some_and(|folder| folder.give_up() != Outcome::Kept)
+    };
+    elders(engine, own).into_iter().find(has_state)
 }
 
 /// Tells a program that is about to start whether it has a predecessor.
@@ -101,8 +100,11 @@ pub(super) async fn announce(engine: &Engine, own: &ContainerView) -> Result<(),
     let Some(folder) = folder_of(engine, own).filter(|_| own.state.status == ContainerStatus::Created) else {
         return Ok(());
     };
-    let Some((_, before)) = predecessor(engine, own) else { return Ok(()) };
-    let begun = tokio::task::spawn_blocking(move || folder.begin(&before)).await;
+    if predecessor(engine, own).is_none() {
+        return Ok(());
+    }
+    let elders: Vec<Folder> = elders(engine, own).iter().filter_map(|view| folder_of(engine, view)).collect();
+    let begun = tokio::task::spawn_blocking(move || folder.begin(&elders)).await;
     let failed = |error: &(dyn std::error::Error + 'static)| {
         TaskError(format!("begin the hand-over: {}", TaskError::of(error)))
     };
@@ -142,7 +144,7 @@ struct Attendant<'a> {
 impl Attendant<'_> {
     async fn lead(&self, transfer: &Transfer) -> Result<(), String> {
         let (start, timeout) = (nanos(transfer.start), nanos(transfer.timeout));
-        let Some((old, _)) = predecessor(self.engine, self.own) else {
+        let Some(old) = predecessor(self.engine, self.own) else {
             return self.alone(timeout).await;
         };
         let ready = tokio::time::timeout(start, self.until(Some(&old), Some(Mark::Ready))).await;

@@ -41,7 +41,8 @@ async fn check(daemon: Shared, Path(container): Path<String>) -> Reply {
 
 async fn depart(daemon: Shared, Path(container): Path<String>, call: Call) -> Reply {
     let limit = timeout(&call, LONGEST_PAUSE + crate::moving::MARGIN)?;
-    let archive = daemon.engine.containers.depart(&container, limit).await?;
+    let archive =
+        daemon.engine.containers.depart(&container, call.query.required("move")?.to_owned(), limit).await?;
     Ok(stream::tar(tokio::fs::File::from_std(archive)))
 }
 
@@ -50,7 +51,7 @@ async fn arrive(daemon: Shared, Path(container): Path<String>, archive: Body) ->
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-async fn resume(daemon: Shared, Path(container): Path<String>) -> Reply {
-    daemon.engine.containers.resume(&container).await?;
+async fn resume(daemon: Shared, Path(container): Path<String>, call: Call) -> Reply {
+    daemon.engine.containers.resume(&container, Some(call.query.required("move")?.to_owned())).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }

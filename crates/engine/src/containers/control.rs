@@ -307,6 +307,9 @@ impl Containers {
             if container.status() != ContainerStatus::Paused {
                 return Err(Error::Conflict(format!("Container {} is not paused", container.id)));
             }
+            if this.is_held(container.id.as_str()) {
+                return Err(super::refused("unpause", &container, "it is moving to another node"));
+            }
             this.thaw(&container).await?;
             container.step(Step::Unpaused, "unpause")?;
             this.directory.event(&container, "unpause", &[]);

@@ -29,9 +29,10 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// The file of a container that is held. It has the time at which the container goes on by itself, or nothing.
+/// The file of a container that is held. It is empty, or has the time at which the container goes on by itself, a space, and the name
+/// of the move.
 const HELD: &str = "held";
 /// The folder with criu's images, in that of the container. It exists only during a departure or an arrival.
 const IMAGES: &str = "move";
@@ -51,8 +52,17 @@ impl Containers {
     pub async fn check_move(&self, reference: &str) -> Result<()> {
         let container = self.directory.find(reference)?;
         self.check_movable(&container)?;
-        let criu = self.context.config.criu.clone();
+        if self.is_held(container.id.as_str()) {
+            return Err(refused("move", &container, "it is moving already"));
+        }
+        let status = format!("/proc/{}/status", self.get(reference)?.state.pid);
+        let is_traced = |line: &str| line.strip_prefix("TracerPid:").is_some_and(|pid| pid.trim() != "0");
+        if std::fs::read_to_string(status).is_ok_and(|status| status.lines().any(is_traced)) {
+            return Err(refused("move", &container, "a fault or a debugger traces it"));
+        }
+        let (criu, upper) = (self.context.config.criu.clone(), container.record().rootfs.upper.clone());
         blocking("checking criu", move || {
+            check_room(&upper)?;
             let mut command = Command::new(&criu);
             command.arg("check").stdin(Stdio::null());
             run(command, CHECK).map_err(|why| {
@@ -99,15 +109,15 @@ impl Containers {
     }
 
     /// Holds a running container for `limit` at most, and returns an archive of its memory and its files. After an error it
-    /// runs on.
-    pub async fn depart(&self, reference: &str, limit: Duration) -> Result<File> {
+    /// runs on. `name` tells this move from others.
+    pub async fn depart(&self, reference: &str, name: String, limit: Duration) -> Result<File> {
         self.whole(reference, move |this: Self, container: Arc<Container>| async move {
             this.check_movable(&container)?;
             let _operation = container.operation.lock().await;
             if container.status() != ContainerStatus::Running || this.is_held(container.id.as_str()) {
                 return Err(refused("move", &container, "it is paused, has ended, or is moving already"));
             }
-            let departed = this.depart_locked(&container, limit).await;
+            let departed = this.depart_locked(&container, &name, limit).await;
             if departed.is_err() {
                 // If this fails too, it is tried again when the time is over.
                 drop(this.resume_locked(&container).await);
@@ -117,10 +127,11 @@ impl Containers {
         .await
     }
 
-    async fn depart_locked(&self, container: &Arc<Container>, limit: Duration) -> Result<File> {
+    async fn depart_locked(&self, container: &Arc<Container>, name: &str, limit: Duration) -> Result<File> {
         let record = container.record().clone();
-        let (this, subject, until) = (self.clone(), record.clone(), Timestamp::now() + limit);
-        let held = blocking("holding a container", move || this.hold(&subject, Some(until))).await;
+        let (this, subject, note) =
+            (self.clone(), record.clone(), format!("{} {name}", Timestamp::now() + limit));
+        let held = blocking("holding a container", move || this.hold(&subject, &note)).await;
         self.resume_in_time(container);
         held?;
         self.freeze(container).await?;
@@ -137,6 +148,8 @@ impl Containers {
 
     /// Blocks.
     fn dump(&self, record: &Record, images: &Path, limit: Duration) -> Result<File> {
+        let deadline = Instant::now() + limit;
+        check_room(&record.rootfs.upper)?;
         let mut command = Command::new(&self.context.config.monitor);
         command.arg("--root").arg(self.context.runtime_root(&record.spec.runtime));
         command
@@ -147,15 +160,17 @@ impl Containers {
             .arg(images);
         command.args(["--leave-running", "--tcp-established", "--file-locks", record.id.as_str()]);
         command.stdin(self.lock_held(record.id.as_str())?);
-        run(command, limit).map_err(Error::Conflict)?;
+        // The log that it names goes with the images.
+        let without_log = |why: String| why.rsplit_once(" (see ").map_or(&*why, |(why, _)| why).to_owned();
+        run(command, limit).map_err(without_log).map_err(Error::Conflict)?;
         let layer = images.join(LAYER);
         let file = File::create_new(&layer).map_err(io("create", &layer))?;
-        write_archive(&record.rootfs.upper, &file, Whiteouts::Overlay)?;
+        write_archive(&record.rootfs.upper, Timed { file: &file, deadline }, Whiteouts::Overlay)?;
         // It has no name, so it is gone with its reader.
         let flags = rustix::fs::OFlags::TMPFILE | rustix::fs::OFlags::RDWR | rustix::fs::OFlags::CLOEXEC;
         let archive = rustix::fs::open(images, flags, rustix::fs::Mode::RUSR).map_err(std::io::Error::from);
         let mut archive = File::from(archive.map_err(io("create a file in", images))?);
-        write_archive(images, &archive, Whiteouts::Literal)?;
+        write_archive(images, Timed { file: &archive, deadline }, Whiteouts::Literal)?;
         archive.rewind().map_err(io("read the archive of", images))?;
         Ok(archive)
     }
@@ -200,7 +215,7 @@ impl Containers {
             (self.context.config.monitor.clone(), self.context.runtime_root(&record.spec.runtime));
         monitor.runtime = RuntimeChoice::External { path, root, systemd_cgroup: false };
         monitor.restore = Some(Restore { images, criu: self.context.config.criu.clone() });
-        self.hold(record, None)
+        self.hold(record, "")
     }
 
     /// Whether a container is held by a move.
@@ -208,11 +223,14 @@ impl Containers {
         self.held_file(id).exists()
     }
 
-    /// Lets a container go on if it is held.
-    pub async fn resume(&self, reference: &str) -> Result<()> {
-        self.whole(reference, |this: Self, container: Arc<Container>| async move {
+    /// Lets a container go on if it has arrived (`None`), or if the move of this name holds it. Another move may be about to finish.
+    pub async fn resume(&self, reference: &str, name: Option<String>) -> Result<()> {
+        self.whole(reference, move |this: Self, container: Arc<Container>| async move {
             let _operation = container.operation.lock().await;
-            this.resume_locked(&container).await
+            match this.departure(&container).map(|(_, holder)| holder) == name {
+                true => this.resume_locked(&container).await,
+                false => Ok(()),
+            }
         })
         .await
     }
@@ -241,7 +259,14 @@ impl Containers {
 
     /// When a container that has departed goes on by itself.
     pub(super) fn frozen_until(&self, container: &Container) -> Option<Timestamp> {
-        std::fs::read_to_string(self.held_file(container.id.as_str())).ok()?.parse().ok()
+        self.departure(container).map(|(until, _)| until)
+    }
+
+    /// The same, with the name of the move.
+    fn departure(&self, container: &Container) -> Option<(Timestamp, String)> {
+        let note = std::fs::read_to_string(self.held_file(container.id.as_str())).ok()?;
+        let (until, name) = note.split_once(' ')?;
+        Some((until.parse().ok()?, name.to_owned()))
     }
 
     /// Lets such a container go on when its time is over.
@@ -277,10 +302,9 @@ impl Containers {
     }
 
     /// Blocks.
-    fn hold(&self, record: &Record, until: Option<Timestamp>) -> Result<()> {
+    fn hold(&self, record: &Record, note: &str) -> Result<()> {
         let held = self.held_file(record.id.as_str());
-        let text = until.map(|until| until.to_string()).unwrap_or_default();
-        std::fs::write(&held, text).map_err(io("write", &held))?;
+        std::fs::write(&held, note).map_err(io("write", &held))?;
         inside(record, cut_off)
     }
 
@@ -305,7 +329,43 @@ fn run(mut command: Command, limit: Duration) -> std::result::Result<(), String>
     if output.status.success() { Ok(()) } else { Err(last()) }
 }
 
-fn write_archive(folder: &Path, file: &File, whiteouts: Whiteouts) -> Result<()> {
+/// Refuses a writable layer whose two copies would take more than half of the free room. Archives have no holes, so a file that
+/// costs a container nothing could fill the disk.
+fn check_room(upper: &Path) -> Result<()> {
+    let size = gantry_images::changes::tree_size(upper)
+        .map_err(|error| io("measure", upper)(std::io::Error::other(whole(&error))))?;
+    let disk = rustix::fs::statvfs(upper).map_err(|error| io("look at", upper)(error.into()))?;
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    if size > free / 4 {
+        let (size, free) = (size >> 20, free >> 20);
+        return Err(Error::Conflict(format!(
+            "the container has written files of {size} MiB, holes included: a move needs four times that, and {free} MiB are free"
+        )));
+    }
+    Ok(())
+}
+
+/// A file that takes nothing more when the container has to go on.
+struct Timed<'f> {
+    file: &'f File,
+    deadline: Instant,
+}
+
+impl Write for Timed<'_> {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        if Instant::now() < self.deadline {
+            self.file.write(bytes)
+        } else {
+            Err(std::io::ErrorKind::TimedOut.into())
+        }
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        self.file.flush()
+    }
+}
+
+fn write_archive(folder: &Path, file: Timed<'_>, whiteouts: Whiteouts) -> Result<()> {
     let mut out = BufWriter::with_capacity(1 << 20, file);
     let packed =
         pack(&Root::open(folder)?, &mut out, whiteouts).map_err(|e| std::io::Error::other(whole(&e)));

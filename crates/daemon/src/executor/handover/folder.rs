@@ -48,11 +48,12 @@ impl Folder {
         Self { slot, name: task.into() }
     }
 
-    /// Makes it, and removes what earlier ones have left. The one `before` stays, because its old program may not have seen
-    /// the outcome yet. Blocks.
-    pub fn begin(&self, before: &Self) -> Result<(), RootError> {
+    /// Makes it, and removes what earlier ones have left. Those of the `elders`, which still run, stay: an overtaken program
+    /// would take a missing folder for a first start. Blocks.
+    pub fn begin(&self, elders: &[Self]) -> Result<(), RootError> {
         let root = Root::open(&self.slot)?;
-        for name in root.read_dir(".")?.iter().filter(|name| **name != before.name) {
+        for name in root.read_dir(".")?.iter().filter(|name| elders.iter().all(|elder| **name != elder.name))
+        {
             root.remove_all(name)?;
         }
         root.mkdir(&self.name, 0o777)?;
@@ -108,12 +109,12 @@ mod tests {
         let slot = tempfile::tempdir().unwrap();
         let [first, second, third] = ["a", "b", "c"].map(|task| Folder::new(slot.path().into(), task));
         assert_eq!(first.give_up(), Outcome::Absent);
-        second.begin(&first).unwrap();
+        second.begin(std::slice::from_ref(&first)).unwrap();
         assert_eq!(second.outcome(), None);
         assert_eq!((second.note_asking().unwrap(), second.note_asking().unwrap()), (true, false));
         symlink("taken", slot.path().join("next/outcome")).unwrap();
         assert_eq!(second.give_up(), Outcome::Taken);
-        third.begin(&second).unwrap();
+        third.begin(std::slice::from_ref(&second)).unwrap();
         assert_eq!((second.outcome(), third.give_up()), (Some(Outcome::Taken), Outcome::Kept));
         assert!(symlink("taken", slot.path().join("c/outcome")).is_err());
     }
@@ -126,7 +127,7 @@ mod tests {
         let [first, second] = ["a", "b"].map(|task| Folder::new(slot.path().into(), task));
         assert!(!second.has(Mark::Ready) && second.note_asking().is_err());
         assert_eq!(second.give_up(), Outcome::Kept);
-        second.begin(&first).unwrap();
+        second.begin(std::slice::from_ref(&first)).unwrap();
         assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 1);
     }
 }
