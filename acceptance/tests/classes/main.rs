@@ -270,7 +270,14 @@ fn fixed_addresses(nodes: &Nodes) {
         assert_eq!(nodes.container_of("lan_two").0, node);
     };
     up(2);
+    let (_, old) = nodes.container_of("lan_two");
     up(3);
+    let time = |node: usize, id: &str, field: &str| {
+        let shown = nodes.docker(node).inspect(id)["State"][field].clone();
+        serde_json::from_value::<jiff::Timestamp>(shown).expect("a time")
+    };
+    let new = nodes.container_of("lan_two").1;
+    assert!(time(2, &old, "FinishedAt") < time(3, &new, "StartedAt"), "two had the address at once");
     nodes.cli(1).ok(&format!("compose -p lan -f {} down", path.display()));
     wait::until("the network is removed", SOON, || {
         nodes.docker(1).call("DELETE", "networks/lan", &serde_json::Value::Null)

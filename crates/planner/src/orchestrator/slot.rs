@@ -310,7 +310,8 @@ pub fn tend(draft: &mut Draft<'_>, service: &Service, constraints: &Constraints,
             }
             // If a lost node comes back and gets the new task, too, the old container stops first: both may write to
             // one volume.
-            let start = if unfit == Fitness::Lost { Start::AfterOthers } else { Start::Now };
+            let waits = unfit == Fitness::Lost || has_fixed_address(current);
+            let start = if waits { Start::AfterOthers } else { Start::Now };
             fill(draft, service, key, Some(slot), start);
         }
     }
@@ -332,6 +333,11 @@ fn regained(
     stays.then_some(place)
 }
 
+/// In a network of the nodes, nothing but the order of the tasks keeps two of them from answering for such an address.
+fn has_fixed_address(task: &Task) -> bool {
+    task.spec.networks.iter().any(|network| !network.addresses.is_empty())
+}
+
 fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, current: &Task) -> bool {
     if outgoing.status.state != TaskState::Running {
         return true;
@@ -343,7 +349,9 @@ fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, cur
     }
     // One on a lost node may come back as long as no replacement has run.
     let is_replaced = is_lost && current.status.state >= TaskState::Running;
-    if is_replaced || update::makes_way(draft, service, outgoing, current) {
+    let waits_for_it = current.desired_state == TaskState::Ready && current.status.state == TaskState::Ready;
+    let frees_address = waits_for_it && !is_lost && has_fixed_address(outgoing);
+    if is_replaced || frees_address || update::makes_way(draft, service, outgoing, current) {
         return true;
     }
     let drained =
