@@ -1,3 +1,5 @@
+//! Settings of faults, good and bad.
+
 use super::*;
 use std::time::Duration;
 

@@ -1,3 +1,5 @@
+//! Whom faults hit, and what their reports say.
+
 use super::scene::{Group, Host, Member};
 use super::*;
 use gantry_model::fault::{EXEMPT_LABEL, Entry, Happening, Injection, Seen, SeenAddress, Settings, Tally};
