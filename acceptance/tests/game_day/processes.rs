@@ -15,6 +15,7 @@ pub const CASES: &[Case<Nodes>] = &[
     ("the clock of one container is off, also for its new processes", clock),
     ("a paused container answers nobody, and can be killed", pause),
     ("a killed container is restarted by its policy, once in each round", kill),
+    ("the dead of a Compose service count against the budget", dead_count),
     ("a traced program can crash, exec among threads, end its first thread, and filter its calls", awkward),
 ];
 
@@ -155,6 +156,13 @@ fn kill(nodes: &Nodes) {
     assert_eq!(played.code, 0, "{}{}", played.out, played.err);
     assert_eq!(noted(nodes, "crash", 2, victim), ["victim"; 2]);
     assert_eq!(guest.docker.ok("inspect -f {{.RestartCount}} victim"), "2");
+}
+
+fn dead_count(nodes: &Nodes) {
+    let labels = "-l com.docker.compose.project=p -l com.docker.compose.service=w -l tier";
+    let _all = ["w1", "w2", "w3"].map(|name| Guest::run(nodes, 1, name, labels));
+    fault(nodes, "create crash --wait --target label=tier --kill KILL --every 2s --duration 6s");
+    assert_eq!(nodes.docker(1).ok("ps -q -f label=tier").lines().count(), 2);
 }
 
 fn awkward(nodes: &Nodes) {

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 /// The time between two surveys of a small cluster, what each node adds, and the most. The nodes' lease is three times that.
 const STEP: [Duration; 3] = [Duration::from_secs(1), Duration::from_millis(4), Duration::from_secs(5)];
-/// A task may be replaced within a step. The record should show that it was missing.
+/// A task may be replaced within a step. The record should show that it was missing, so the step after a kill is cut into such ones.
 const AFTER_KILL: Duration = Duration::from_millis(100);
 /// A node that takes longer counts as missing.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -40,6 +40,7 @@ struct Conductor {
     watched: BTreeMap<ConfigId, Watched>,
     /// The counters of the routers at the last survey.
     counted: BTreeMap<NodeId, BTreeMap<ServiceId, Tally>>,
+    killed_at: Option<Instant>,
 }
 
 /// Never returns.
@@ -80,7 +81,10 @@ impl Conductor {
         }
         let scene = Scene::of(&state, &surveys);
         let mut decision = fault::decide(&scene, &faults, now);
-        let kills = !decision.to_store.is_empty();
+        if !decision.to_store.is_empty() {
+            self.killed_at = Some(instant);
+        }
+        let kills = self.killed_at.is_some_and(|time| instant < time + STEP[0]);
         store_rounds(daemon, &mut decision).await;
         send_orders(daemon, &state, &surveys, &faults, &mut decision).await;
         self.observe(daemon, &state, &scene, &faults, surveys);
