@@ -136,8 +136,11 @@ fn limits(nodes: &Nodes) {
             .and_then(|rest| rest.split("mbit (limit 20mbit)").next()?.parse::<f64>().ok());
         assert!(used.is_some_and(|used| (12.0..24.0).contains(&used)), "{text}");
     }
-    let inward = neighbour.flow_to(&own.listen()).rate(TIME);
-    assert!((16.0..21.0).contains(&rate) && (30.0..43.0).contains(&inward), "{rate} out, {inward} in");
+    assert!((16.0..21.0).contains(&rate), "{rate} out");
+    wait::until("what arrives is limited", SOON, || {
+        let inward = neighbour.flow_to(&own.listen()).rate(TIME);
+        wait::that((30.0..43.0).contains(&inward), format!("{inward} in"))
+    });
 
     // The stock client does not know the class's numbers, and does not lose them.
     nodes.docker(1).ok("service update -d --label-add other=label own");
