@@ -85,16 +85,18 @@ impl Containers {
     }
 
     async fn begin(&self, container: &Arc<Container>) -> Result<(Namespaces, Spawned)> {
-        let spec = container.record().spec.clone();
-        if let Some(berth) = &spec.berth {
+        let berth = container.record().spec.berth.clone();
+        if let Some(berth) = &berth {
             // The monitor inherits the sockets, so it comes after their network.
+            let spec = container.record().spec.clone();
             self.check_users(&spec)?;
             let network = self.begin_network(container, None).await?;
             let sockets = self.sockets_of(container, berth, network.netns.clone()).await?;
             let spawned = self.begin_monitor(container, sockets).await?;
             return Ok((Namespaces { network, users: None }, spawned));
         }
-        if !self.is_shifted(&spec) {
+        let is_shifted = self.is_shifted(&container.record().spec);
+        if !is_shifted {
             let (network, spawned) =
                 tokio::join!(self.begin_network(container, None), self.begin_monitor(container, Vec::new()));
             return Ok((Namespaces { network: network?, users: None }, spawned?));
