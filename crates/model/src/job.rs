@@ -84,6 +84,9 @@ pub struct Work {
     pub attempt: usize,
     /// The priority of the job.
     pub priority: i32,
+    /// Whether it gives the room that it has reserved to an owner with a smaller share.
+    #[serde(skip_serializing_if = "crate::is_zero")]
+    pub yields: bool,
     /// For a resident job: the container that does the work. The task has none of its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub call: Option<Call>,

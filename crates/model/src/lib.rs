@@ -40,6 +40,7 @@ pub mod subnet;
 pub mod swarm;
 pub mod task;
 pub mod task_template;
+pub mod team;
 pub mod template;
 pub mod time;
 pub mod volume;

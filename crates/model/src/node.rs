@@ -2,11 +2,14 @@
 
 use crate::id::NodeId;
 use crate::service::Version;
+use crate::team::OWNER_LABEL;
 use crate::time::Time;
 use crate::words::words;
 use crate::{blank, nullable};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
 
 /// A node (Docker API: `Node`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -44,6 +47,30 @@ pub struct Node {
     /// By how many milliseconds its clock is ahead of the cluster's. A few seconds count as none.
     #[serde(rename = "GantryClockSkew", skip_serializing_if = "crate::is_zero")]
     pub clock_skew: i64,
+    /// The maintenance that is near or under way. The managers set this.
+    #[serde(rename = "GantryMaintenance", skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<Box<Maintenance>>,
+}
+
+/// One time of a maintenance window.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Maintenance {
+    /// The name of the window.
+    pub window: String,
+    /// What it means for its nodes now.
+    pub availability: Availability,
+    /// When the work on the nodes may begin.
+    pub start: Timestamp,
+    /// When they take tasks again.
+    pub end: Timestamp,
+}
+
+impl fmt::Display for Maintenance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { window, availability, start, end } = self;
+        write!(f, "{availability} for maintenance window {window}, from {start:.0} to {end:.0}")
+    }
 }
 
 /// The label of nodes that take tasks only when the others are full, and are emptied first.
@@ -53,6 +80,24 @@ impl Node {
     /// Whether it belongs to the reserve.
     pub fn is_reserve(&self) -> bool {
         self.spec.labels.get(RESERVE_LABEL).is_some_and(|value| value != "false")
+    }
+
+    /// Whether it accepts tasks now: what the operator has set or what its maintenance asks for, whichever is stricter.
+    pub fn availability(&self) -> Availability {
+        self.maintenance
+            .as_ref()
+            .map_or(Availability::Active, |now| now.availability)
+            .max(self.spec.availability)
+    }
+
+    /// The owner for whom it is reserved.
+    pub fn owner(&self) -> Option<&str> {
+        self.spec.labels.get(OWNER_LABEL).map(String::as_str).filter(|owner| !owner.is_empty())
+    }
+
+    /// Whether the global services of this owner run on it. Those of nobody serve all nodes.
+    pub fn is_for(&self, owner: &str) -> bool {
+        owner.is_empty() || self.owner().is_none_or(|own| own == owner)
     }
 }
 

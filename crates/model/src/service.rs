@@ -203,6 +203,9 @@ pub struct TaskSpec {
     /// The quality class. The managers set this from the label `gantry.class`.
     #[serde(rename = "GantryClass", skip_serializing_if = "Option::is_none")]
     pub class: Option<Box<crate::class::Class>>,
+    /// To whom its tasks belong; empty if to nobody. The managers set this from the label `gantry.owner`.
+    #[serde(rename = "GantryOwner", deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
+    pub owner: String,
     /// A counter. Changing it replaces all tasks.
     #[serde(deserialize_with = "nullable")]
     pub force_update: u64,

@@ -1,7 +1,7 @@
 //! Quality classes in the store. A class is a config whose labels are its settings, so it can be changed.
 
-use crate::State;
 use crate::validate::Invalid;
+use crate::{State, settings};
 use gantry_model::class::{Class, ClassSpec, LABEL};
 use gantry_model::secret::{Config, DataSpec};
 use gantry_model::service::{Service, ServiceSpec};
@@ -10,29 +10,21 @@ use std::sync::Arc;
 
 /// The config that defines a class.
 pub fn config(spec: &ClassSpec) -> DataSpec {
-    let settings = spec.settings.iter().map(|(key, value)| (format!("{LABEL}.{key}"), value.clone()));
-    DataSpec {
-        name: format!("{LABEL}.{}", spec.name),
-        labels: settings.chain([(LABEL.to_owned(), spec.name.clone())]).collect(),
-        // A config can't be empty.
-        data: DataSpec::encoded(b"See the labels.\n"),
-        ..DataSpec::default()
-    }
+    settings::config(LABEL, &spec.name, &spec.settings)
 }
 
 /// The class that a config defines, if it does.
 fn of_config(config: &DataSpec) -> Option<ClassSpec> {
-    fn below(text: &str) -> Option<String> {
-        Some(text.strip_prefix(LABEL)?.strip_prefix('.')?.to_owned())
-    }
-    let name = below(&config.name).filter(|name| config.labels.get(LABEL) == Some(name))?;
-    let settings = config.labels.iter().filter_map(|(key, value)| Some((below(key)?, value.clone())));
-    Some(ClassSpec { name, settings: settings.collect(), ..ClassSpec::default() })
+    settings::of_config(LABEL, config).map(|(name, settings)| ClassSpec {
+        name,
+        settings,
+        ..ClassSpec::default()
+    })
 }
 
 /// The config that defines the class of this name.
 pub fn definition<'s>(state: &'s State, name: &str) -> Option<&'s Arc<Config>> {
-    state.configs().iter().find(|config| of_config(&config.spec).is_some_and(|spec| spec.name == name))
+    settings::definition(state, LABEL, name)
 }
 
 fn by_name(state: &State) -> BTreeMap<String, ClassSpec> {

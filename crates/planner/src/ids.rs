@@ -1,6 +1,6 @@
 //! Ids for new objects of a plan: a stream of random bytes from a seed that the caller draws.
 
-use gantry_model::id::{NetworkId, TaskId};
+use gantry_model::id::{NetworkId, ServiceId, TaskId};
 
 /// A generator of ids (xoshiro256**). With a seed of 32 random bytes it does not repeat within the lifetime
 /// of a cluster. With a constant seed it makes a simulation repeatable.
@@ -29,6 +29,11 @@ impl Ids {
     /// A task id.
     pub fn task(&mut self) -> TaskId {
         TaskId::from_random(self.bytes())
+    }
+
+    /// A service id.
+    pub fn service(&mut self) -> ServiceId {
+        ServiceId::from_random(self.bytes())
     }
 
     /// A network id.

@@ -8,6 +8,7 @@ use crate::numbers::Numbers;
 use crate::object::ClusterNetwork;
 use crate::subnet::{AddressSet, address_of};
 use crate::table::{Handle, Keyed, Table};
+use crate::team::{Accounts, yields};
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::job::{self, JobSpec, Run};
 use gantry_model::node::{Node, NodeState};
@@ -84,6 +85,10 @@ pub struct NodeLoad {
     pub memory_bytes: i64,
     /// Number of tasks that are meant to run.
     pub active: u32,
+    /// The billionths of a CPU and the bytes of those tasks that give their room to other owners.
+    pub yielding: (i64, i64),
+    /// How many of these are being stopped.
+    pub leaving: u32,
     /// How many tasks publish each port of the node, by protocol and number.
     pub host_ports: BTreeMap<(Transport, u16), u32>,
 }
@@ -132,6 +137,11 @@ impl NodeLoad {
                     self.nano_cpus.saturating_add(reserved.nano_cpus.saturating_mul(i64::from(sign)));
                 self.memory_bytes =
                     self.memory_bytes.saturating_add(reserved.memory_bytes.saturating_mul(i64::from(sign)));
+                if yields(task) {
+                    self.yielding.0 += reserved.nano_cpus * i64::from(sign);
+                    self.yielding.1 += reserved.memory_bytes * i64::from(sign);
+                    self.leaving = self.leaving.saturating_add_signed(if is_live(task) { 0 } else { sign });
+                }
             }
             for port in task.host_ports.iter().filter(|port| port.published_port != 0) {
                 adjust(&mut self.host_ports, (port.protocol, port.published_port), sign);
@@ -213,6 +223,8 @@ pub struct Indexes {
     pub ports: Arc<BTreeMap<(Transport, u16), BTreeMap<ServiceId, PublishMode>>>,
     /// Tasks and addresses in use, by network.
     pub networks: Table<NetworkUse>,
+    /// What each owner has, and may have.
+    pub accounts: Accounts,
     /// Store index at which a node last changed.
     pub nodes_touched: u64,
     /// Store index at which a network or the cluster last changed.
@@ -260,6 +272,7 @@ impl Indexes {
             node.touched = index;
             if new.is_none_or(|new| !stays || takes_otherwise(old, new)) {
                 node.load.remove(old);
+                self.accounts.task(old, -1);
             }
             if !stays {
                 node.tasks.remove(handle);
@@ -276,6 +289,7 @@ impl Indexes {
         node.touched = index;
         node.tasks.insert(handle);
         node.load.add(task);
+        self.accounts.task(task, 1);
     }
 
     /// Updates the indexes after a waiting task was assigned to a node and, unless it had them before, got
@@ -348,6 +362,7 @@ impl Indexes {
         let after =
             |service: &Service| JobSpec::of(&service.spec).into_iter().flatten().flat_map(|job| job.after);
         self.service_ports(old, new);
+        self.accounts.service(old, new);
         // New addresses are marked first, so that an address which stays in use is never free in between.
         for (service, mark) in [(new, Mark::Use), (old, Mark::Free)] {
             for vip in service.iter().flat_map(|service| &service.endpoint.virtual_ips) {

@@ -18,6 +18,7 @@ mod shards;
 mod view;
 
 pub use action::act;
+pub(crate) use action::run_once;
 pub(crate) use due::CORRECTION;
 pub use due::timetable;
 pub use graph::followers;
@@ -26,6 +27,7 @@ pub use view::{is_absent, logged, related, shown, summary, troubles};
 
 use crate::draft::Draft;
 use crate::object::ObjectRef;
+use crate::offer::scheduler_of;
 use crate::state::State;
 use gantry_model::duration;
 use gantry_model::id::ServiceId;
@@ -67,6 +69,11 @@ pub(crate) fn tend(draft: &mut Draft<'_>, service: &Service) {
     due::follow_clock(draft, &job);
     job.start_waiting(draft);
     job.prune(draft);
+    // The task of an outside scheduler is nothing but its run.
+    let has_run = || job.record(&draft.state).runs > 0 && draft.state.runs_of(&service.id).is_empty();
+    if scheduler_of(&service.spec).is_some() && has_run() {
+        draft.delete(ObjectRef::Service(service.id.clone()));
+    }
 }
 
 /// Removes the runs of a service that is gone, or is no job any more.

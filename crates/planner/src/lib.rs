@@ -12,6 +12,9 @@
 //! | [`schedule`] | times by the clock |
 //! | [`job`] | the runs of jobs |
 //! | [`class`] | quality classes, and the services that have them |
+//! | [`team`], [`offer`] | owners with their quotas and shares; room for the schedulers of others |
+//! | [`maintenance`] | times in which nodes have no tasks |
+//! | [`settings`] | how the store keeps classes, quotas and windows |
 //! | [`fault`] | whom faults on purpose hit, within their budgets; their reports |
 //! | [`lease`], [`clock`] | when a singleton has certainly stopped; what time it is when clocks differ |
 //! | [`moving`] | a running task goes to another node |
@@ -33,20 +36,24 @@ pub mod index;
 pub mod init;
 pub mod job;
 pub mod lease;
+pub mod maintenance;
 pub mod moving;
 pub mod numbers;
 pub mod object;
+pub mod offer;
 mod orchestrator;
 pub mod plan;
 pub mod radix;
 pub mod scale;
 pub mod schedule;
 mod scheduler;
+pub mod settings;
 pub mod silence;
 pub mod state;
 pub mod status;
 pub mod subnet;
 pub mod table;
+pub mod team;
 pub mod validate;
 
 pub use assignment::{Assigner, Assignment, Revision, assignment};

@@ -6,6 +6,7 @@ use crate::draft::Draft;
 use crate::ids::Ids;
 use crate::index::TaskGroup;
 use crate::job;
+use crate::maintenance::Keeper;
 use crate::orchestrator::{bury_orphans, open_gates, orchestrate, reap_attachments, reap_removed_service};
 use crate::scheduler::schedule;
 use crate::state::State;
@@ -30,6 +31,7 @@ pub struct Plan {
 pub struct Planner {
     memory: Option<Memory>,
     rest: Option<Rest>,
+    maintenance: Keeper,
     /// The time of the last plan.
     last: Option<Timestamp>,
 }
@@ -98,6 +100,7 @@ impl Planner {
             self.memory = None;
         }
         let mut draft = Draft::new(state, now, ids);
+        self.maintenance.tend(&mut draft);
         number_nodes(&mut draft);
         allocate_networks(&mut draft);
         bury_orphans(&mut draft);

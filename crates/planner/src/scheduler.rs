@@ -7,16 +7,23 @@
 //! other choice ([`heir`]).
 //!
 //! Services come first, then jobs by their priority. A job that finds no room takes that of less urgent ones ([`preempt`]).
+//!
+//! Where tasks have owners, each stays within its quota ([`allowance`]). The owners take [`turns`], and one with a large share gives
+//! room back ([`reclaim`]).
 
+mod allowance;
 mod field;
 mod filter;
 mod generic;
 mod heir;
 mod order;
 mod preempt;
+mod reclaim;
 mod spread;
 mod tree;
+mod turns;
 
+pub use allowance::waits_for_quota;
 pub use filter::runs_platform;
 
 pub(crate) use filter::is_named;
@@ -26,8 +33,9 @@ use crate::draft::Draft;
 use crate::lease::predecessor;
 use crate::state::State;
 use crate::table::Handle;
+use allowance::Allowance;
 use field::Field;
-use filter::{Failures, Filter, Requirements, Seen};
+use filter::{Failures, Filter, NO_NODE, Requirements, Seen};
 use gantry_model::container::Mount;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{Availability, Node, NodeState};
@@ -42,8 +50,8 @@ use std::sync::Arc;
 const ASSIGNED: &str = "scheduler assigned task to node";
 
 /// Whether a node accepts new tasks.
-fn is_open(node: &Node) -> bool {
-    node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
+pub fn is_open(node: &Node) -> bool {
+    node.status.state == NodeState::Ready && node.availability() == Availability::Active
 }
 
 /// The waiting tasks of one template.
@@ -57,6 +65,10 @@ struct Group {
 impl Group {
     fn all(&self) -> impl Iterator<Item = Handle> {
         self.bound.iter().chain(&self.free).copied()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.bound.is_empty() && self.free.is_empty()
     }
 
     /// The task that stands for all of them.
@@ -73,29 +85,56 @@ pub fn schedule(draft: &mut Draft<'_>) {
     }
     let mut field = Field::new(draft);
     groups.sort_by_cached_key(|(_, group)| Reverse(group.first(draft).map_or(i32::MAX, priority)));
-    let mut claims = Claims::default();
-    for ((service, _), mut group) in groups {
-        if service.is_empty() {
-            // Each attachment has its own template.
-            for task in group.bound {
-                place_bound(draft, &mut field, &service, vec![task]);
-            }
-            continue;
-        }
-        let first = group.first(draft);
-        let is_job = first.is_some_and(|task| task.work.is_some());
-        let of_job: Vec<Handle> = if is_job { group.all().collect() } else { Vec::new() };
-        if let Some(why) =
-            first.and_then(|task| predecessor(&draft.state, task).or_else(|| claims.hold_back(task)))
-        {
-            group.all().for_each(|task| wait(draft, task, Waiting::for_node(&why), Vec::new()));
-            continue;
-        }
-        heir::place_heirs(draft, &mut field, &service, &mut group);
-        place_bound(draft, &mut field, &service, group.bound);
-        place_free(draft, &mut field, &service, group.free);
-        claims.make_room(draft, &of_job);
+    let groups = groups.into_iter().map(|((service, _), group)| (service, group));
+    if field.ledger.is_some() {
+        return turns::take(draft, &mut field, groups.collect());
     }
+    let mut claims = Claims::default();
+    for (service, mut group) in groups {
+        serve(draft, &mut field, &mut claims, &service, &mut group, usize::MAX);
+    }
+}
+
+/// Takes tasks out of a group, and places them or lets them wait: all that have one node only, and `turn` of the others.
+fn serve(
+    draft: &mut Draft<'_>,
+    field: &mut Field,
+    claims: &mut Claims,
+    service: &ServiceId,
+    group: &mut Group,
+    turn: usize,
+) {
+    if service.is_empty() {
+        // Each attachment has its own template.
+        return std::mem::take(group)
+            .bound
+            .iter()
+            .for_each(|task| place_bound(draft, field, service, &[*task]));
+    }
+    let first = group.first(draft);
+    let is_job = first.is_some_and(|task| task.work.is_some());
+    if let Some(why) =
+        first.and_then(|task| predecessor(&draft.state, task).or_else(|| claims.hold_back(task)))
+    {
+        return std::mem::take(group)
+            .all()
+            .for_each(|task| wait(draft, task, Waiting::for_node(&why), Vec::new()));
+    }
+    heir::place_heirs(draft, field, service, group);
+    let bound = std::mem::take(&mut group.bound);
+    place_bound(draft, field, service, &bound);
+    in_order(draft, &mut group.free);
+    let (mut tried, before) = (turn.min(group.free.len()), field.placements);
+    place_free(draft, field, service, &group.free[..tried]);
+    if field.placements - before < tried {
+        // The others need no turns to learn the same.
+        place_free(draft, field, service, &group.free[tried..]);
+        tried = group.free.len();
+    }
+    if is_job {
+        claims.make_room(draft, field, &[&bound, &group.free[..tried]].concat());
+    }
+    group.free.drain(..tried);
 }
 
 fn groups(draft: &Draft<'_>) -> BTreeMap<(ServiceId, u64), Group> {
@@ -116,7 +155,7 @@ fn groups(draft: &Draft<'_>) -> BTreeMap<(ServiceId, u64), Group> {
 }
 
 fn add(groups: &mut BTreeMap<(ServiceId, u64), Group>, key: (ServiceId, u64), run: Group) {
-    if !run.bound.is_empty() || !run.free.is_empty() {
+    if !run.is_empty() {
         let group = groups.entry(key).or_default();
         group.bound.extend(run.bound);
         group.free.extend(run.free);
@@ -205,11 +244,15 @@ fn assign(
 }
 
 /// Places tasks that can each run on one node only: those of a global service, or an attachment.
-fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, tasks: Vec<Handle>) {
+fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, tasks: &[Handle]) {
     let Some(first) = tasks.first().and_then(|first| draft.state.tasks.at(*first)).cloned() else { return };
     let (needs, joining) = (Requirements::of(&draft.state, &first), joining(draft, service, &first));
+    let mut allowance = Allowance::of(&draft.state, &first);
     drop(first);
-    for handle in tasks {
+    for &handle in tasks {
+        if !allowance.admits(draft, field, handle) {
+            continue;
+        }
         let Some(attachments) = addressed(draft, &joining, handle) else { continue };
         let Some(task) = draft.state.tasks.at(handle) else { continue };
         let Some(node) = draft.state.node(&task.node_id).cloned() else { continue };
@@ -223,25 +266,34 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, ta
             wait(draft, handle, Waiting::for_node(&why), attachments);
             continue;
         }
+        if field.ledger.is_some() && field.is_closed(&node.id, &needs) {
+            let why = format!("{NO_NODE} (room is being made on 1 node)");
+            wait(draft, handle, Waiting::for_node(&why), attachments);
+            continue;
+        }
         assign(draft, handle, &node, &needs, attachments);
         field.count(&node.id, &needs);
     }
 }
 
-/// Places tasks of one template, in the order of their slots.
-fn place_free(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, mut tasks: Vec<Handle>) {
-    in_order(draft, &mut tasks);
+/// Places tasks of one template, in the given order.
+fn place_free(draft: &mut Draft<'_>, field: &mut Field, service: &ServiceId, tasks: &[Handle]) {
     let Some(first) = tasks.first().and_then(|first| draft.state.tasks.at(*first)).cloned() else { return };
-    let (needs, joining) = (Requirements::of(&draft.state, &first), joining(draft, service, &first));
+    let (mut needs, joining) = (Requirements::of(&draft.state, &first), joining(draft, service, &first));
+    needs.forget_owner(&field.owners);
     let placement = first.spec.placement.clone();
     let homes = homes(draft, service, &first);
+    let mut allowance = Allowance::of(&draft.state, &first);
     drop(first);
     let mut picker = match field.is_hopeless(&needs) {
         true => None,
         false => Some(Picker::new(draft, field, service, &placement, &needs)),
     };
     let mut explanation: Option<String> = None;
-    for handle in tasks {
+    for &handle in tasks {
+        if !allowance.admits(draft, field, handle) {
+            continue;
+        }
         let Some(attachments) = addressed(draft, &joining, handle) else { continue };
         let slot = draft.state.tasks.at(handle).map_or(0, |task| task.slot);
         let home = homes.get(&slot).and_then(|node| field.place_of(node));

@@ -433,7 +433,9 @@ impl State {
             }
             Object::Config(config) => {
                 self.indexes.data_touched = index;
-                self.configs.insert(Arc::new(*config));
+                let config = Arc::new(*config);
+                let old = self.configs.insert(Arc::clone(&config));
+                self.indexes.accounts.config(old.as_deref(), Some(&config));
             }
             Object::Job(job) => self.put_job(index, Arc::new(*job)),
             Object::Run(run) => {
@@ -514,7 +516,8 @@ impl State {
             }
             ObjectRef::Config(id) => {
                 self.indexes.data_touched = index;
-                self.configs.remove(id.as_str());
+                let old = self.configs.remove(id.as_str());
+                self.indexes.accounts.config(old.as_deref(), None);
             }
             ObjectRef::Job(id) => {
                 self.jobs.remove(id.as_str());

@@ -7,6 +7,7 @@ use crate::find;
 use crate::ids::Ids;
 use crate::state::State;
 use crate::validate::Invalid;
+use gantry_model::id::NodeId;
 use gantry_model::job::{Cause, JobAction, JobRecord, Run, RunId, RunState, Shard};
 use gantry_model::service::Service;
 use jiff::Timestamp;
@@ -56,6 +57,16 @@ pub fn act(
         }
     };
     Ok((draft.finish().changes, runs))
+}
+
+/// Starts the run of a new job at once. With a node, its shards can run nowhere else.
+pub(crate) fn run_once(draft: &mut Draft<'_>, service: &Service, node: NodeId) -> Result<(), Invalid> {
+    let Some(job) = Job::of(service) else { return Ok(()) };
+    let shards =
+        job.spec.shards.iter().map(|shard| Shard { node_id: node.clone(), ..shard.clone() }).collect();
+    request(draft, &job, |run| Run { shards, ..run })?;
+    job.start_waiting(draft);
+    Ok(())
 }
 
 /// Leaves out what was due before a pause, and has not started.

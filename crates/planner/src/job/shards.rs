@@ -7,6 +7,7 @@ use crate::constraint::Constraints;
 use crate::draft::Draft;
 use crate::index::is_placed;
 use crate::object::ObjectRef;
+use crate::offer::scheduler_of;
 use crate::orchestrator::{Fitness, Place, fitness, is_lost, new_task, place, wanted};
 use crate::state::State;
 use gantry_model::duration;
@@ -131,7 +132,10 @@ impl Going<'_, '_> {
             _ if !attempt.reason.is_empty() => return attempt,
             _ if self.run.state == RunState::Stopping => &self.run.reason,
             _ if fitness == Fitness::Fit && task.spec.reserved().is_some() => {
-                "a more urgent job needed its room"
+                match self.draft.state.indexes.accounts.are_used() {
+                    true => "a more urgent job or another owner needed its room",
+                    false => "a more urgent job needed its room",
+                }
             }
             _ => "it had to leave its node",
         };
@@ -228,6 +232,9 @@ impl Going<'_, '_> {
             parameter: shard.parameter.clone(),
             attempt: shard.attempts.len() + 1,
             priority: spec.priority,
+            yields: (spec.failover || scheduler_of(&self.job.service.spec).is_some())
+                && host.is_none()
+                && self.job.service.spec.task_template.reserved().is_some(),
             call: host.zip(spec.resident.clone()).map(|(host, by)| Call { host: host.id.clone(), by }),
         };
         let mut task = Task {

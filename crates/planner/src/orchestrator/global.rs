@@ -25,13 +25,14 @@ pub enum Place {
 /// How a global service treats this node.
 pub fn place(node: &Node, service: &Service, constraints: &Constraints) -> Place {
     let platforms = &service.spec.task_template.placement.platforms;
-    if node.spec.availability == Availability::Drain
+    if node.availability() == Availability::Drain
         || !constraints.met_by(node)
         || !runs_platform(node, platforms)
+        || !node.is_for(&service.spec.task_template.owner)
     {
         return Place::Closed;
     }
-    let open = node.spec.availability == Availability::Active && node.status.state == NodeState::Ready;
+    let open = node.availability() == Availability::Active && node.status.state == NodeState::Ready;
     if open { Place::Open } else { Place::Kept }
 }
 

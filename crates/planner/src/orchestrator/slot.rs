@@ -183,7 +183,7 @@ pub fn fitness(draft: &mut Draft<'_>, task: &Task, constraints: &Constraints) ->
         return Fitness::Lost;
     }
     let Some(node) = draft.state.node(&task.node_id) else { return Fitness::Lost };
-    if node.spec.availability == Availability::Drain || !constraints.met_by(node) {
+    if node.availability() == Availability::Drain || !constraints.met_by(node) {
         Fitness::Unwanted
     } else {
         Fitness::Fit
@@ -355,7 +355,7 @@ fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, cur
         return true;
     }
     let drained =
-        draft.state.node(&outgoing.node_id).is_some_and(|node| node.spec.availability == Availability::Drain);
+        draft.state.node(&outgoing.node_id).is_some_and(|node| node.availability() == Availability::Drain);
     let stuck = current.status.state == TaskState::Pending && !current.status.err.is_empty();
     drained && stuck && draft.passed(current.created_at, PATIENCE)
 }

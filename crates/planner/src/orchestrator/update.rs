@@ -12,6 +12,7 @@ use super::restart::starts_again_after_success;
 use super::slot::{Slot, SlotKey, Start, fill, host_ports, wanted};
 use crate::allocator::lacks_ingress_address;
 use crate::draft::{Draft, template_of};
+use crate::scheduler::waits_for_quota;
 use crate::status::is_up_to_date;
 use crate::validate;
 use gantry_model::service::{FailureAction, Service, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
@@ -81,9 +82,10 @@ pub fn is_in_the_way(service: &Service, old: &Task) -> bool {
 }
 
 /// Whether it is time for an old task to end, because the new one waits for nothing else. Perhaps the new one can't even
-/// get a node or an address as long as the old one has it.
+/// get a node or an address as long as the old one has it. One that waits for its quota would gain nothing.
 pub fn makes_way(draft: &mut Draft<'_>, service: &Service, old: &Task, new: &Task) -> bool {
     is_in_the_way(service, old)
+        && !waits_for_quota(new)
         && match new.status.state {
             TaskState::New | TaskState::Pending => draft.passed(new.created_at, PLACING),
             state => state >= TaskState::Ready && !state.is_terminal(),

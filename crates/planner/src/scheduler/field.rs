@@ -8,9 +8,11 @@ use super::is_open;
 use super::order::{Order, Places};
 use super::tree::Shape;
 use crate::draft::Draft;
+use crate::state::State;
+use crate::team::Ledger;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -23,13 +25,19 @@ pub struct Field {
     pub spare: Vec<Spare>,
     /// The nodes that take tasks only when the others are full.
     pub reserve: Places,
+    /// The nodes that are reserved for an owner.
+    pub owned: Places,
+    /// These owners.
+    pub owners: HashSet<String>,
+    /// What the owners have; `None` if nothing has an owner.
+    pub ledger: Option<Ledger>,
     /// The places of the nodes, ordered by their number of tasks.
     pub order: Order,
     place_of: HashMap<NodeId, usize>,
     shapes: HashMap<Vec<String>, Rc<Shape>>,
     suited: HashMap<Kind, Suited>,
     /// Number of tasks placed so far.
-    placements: usize,
+    pub placements: usize,
     /// Requirements that no node meets, with the reason, and the number of tasks that had been placed when
     /// this was found.
     hopeless: HashMap<Requirements, (usize, String)>,
@@ -71,12 +79,18 @@ impl Field {
         for (place, spare) in spare.iter().enumerate() {
             order.put(spare.active, place);
         }
-        let mut reserve = Places::none(nodes.len());
-        for (place, _) in nodes.iter().enumerate().filter(|(_, node)| node.is_reserve()) {
-            reserve.put(place);
-        }
+        let places = |belongs: fn(&Node) -> bool| {
+            let mut places = Places::none(nodes.len());
+            for (place, _) in nodes.iter().enumerate().filter(|(_, node)| belongs(node)) {
+                places.put(place);
+            }
+            places
+        };
         Self {
-            reserve,
+            reserve: places(Node::is_reserve),
+            owned: places(|node| node.owner().is_some()),
+            owners: nodes.iter().filter_map(|node| node.owner()).map(str::to_owned).collect(),
+            ledger: draft.state.indexes.accounts.are_used().then(|| Ledger::new(&draft.state)),
             place_of: nodes.iter().enumerate().map(|(place, node)| (node.id.clone(), place)).collect(),
             nodes,
             spare,
@@ -91,6 +105,22 @@ impl Field {
     /// The place of a node, if it accepts tasks.
     pub fn place_of(&self, node: &NodeId) -> Option<usize> {
         self.place_of.get(node).copied()
+    }
+
+    /// A number that sorts owners by their shares.
+    pub fn rank(&self, state: &State, owner: &str) -> u64 {
+        self.ledger.as_ref().map_or(0, |ledger| ledger.rank(state, owner))
+    }
+
+    /// Keeps the room of a node from the tasks that follow in this plan.
+    pub fn close(&mut self, place: usize) {
+        self.spare[place] = Spare { nano_cpus: 0, memory_bytes: 0, ..self.spare[place] };
+    }
+
+    /// Whether a task would take room that is kept from it.
+    pub fn is_closed(&self, node: &NodeId, needs: &Requirements) -> bool {
+        let spare = self.place_of(node).map(|place| self.spare[place]);
+        spare.is_some_and(|spare| !needs.fit_into(spare.nano_cpus, spare.memory_bytes))
     }
 
     /// Subtracts the resources of a new task from its node. [`Field::reorder`] updates the order.

@@ -11,8 +11,11 @@ use gantry_model::node::{Node, NodePlatform};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{GenericResource, HostOptions};
 use gantry_model::task::{Task, TaskState};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
+
+/// How the status of a task begins that no node can take.
+pub const NO_NODE: &str = "no suitable node";
 
 /// A port of a node.
 type Port = (Transport, u16);
@@ -36,6 +39,8 @@ pub struct Requirements {
     ports: Vec<Port>,
     /// Most tasks of the service on one node; 0 means no limit.
     pub max_replicas: u64,
+    /// Whose reserved nodes it may use. `None`: its orchestrator has chosen the node.
+    owner: Option<String>,
 }
 
 /// What a node must have, whatever else is placed on it. During one plan, the same nodes meet equal kinds.
@@ -69,7 +74,9 @@ impl Requirements {
 
 impl PartialEq for Requirements {
     fn eq(&self, other: &Self) -> bool {
-        self.essence() == other.essence() && (self.max_replicas == 0 || self.service == other.service)
+        self.essence() == other.essence()
+            && self.owner == other.owner
+            && (self.max_replicas == 0 || self.service == other.service)
     }
 }
 
@@ -78,7 +85,7 @@ impl Eq for Requirements {}
 impl std::hash::Hash for Requirements {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
         let (kind, amounts, generic, ports, most) = self.essence();
-        (kind, amounts, generic, most).hash(state);
+        (kind, amounts, generic, most, &self.owner).hash(state);
         ports.iter().for_each(|(_, number)| number.hash(state));
     }
 }
@@ -109,6 +116,7 @@ impl Requirements {
             platforms: placement.platforms.clone(),
             ports: ports.map(|port| (port.protocol, port.published_port)).collect(),
             max_replicas: placement.max_replicas,
+            owner: (task.slot != 0).then(|| task.spec.owner.clone()),
         }
     }
 }
@@ -128,6 +136,16 @@ impl Requirements {
     /// The kinds and names of the plug-ins that a node lacks.
     fn plugins_missing_on(&self, node: &Node) -> impl Iterator<Item = &(&'static str, String)> {
         self.kind.plugins.iter().filter(|(kind, name)| !has_plugin(node, kind, name))
+    }
+
+    /// Forgets an owner for whom no node is reserved. Then what is learned for one owner serves all of them.
+    pub fn forget_owner(&mut self, with_nodes: &HashSet<String>) {
+        self.owner.iter_mut().filter(|owner| !with_nodes.contains(*owner)).for_each(String::clear);
+    }
+
+    /// Whether a node is not reserved for somebody else.
+    pub fn may_use(&self, node: &Node) -> bool {
+        self.owner.as_deref().is_none_or(|owner| node.owner().is_none_or(|own| own == owner))
     }
 
     /// Whether the task publishes ports of its node.
@@ -207,6 +225,8 @@ impl<'s> Seen<'s> {
 pub enum Filter {
     /// The node is down, paused or drained.
     Ready,
+    /// The node is reserved for another owner.
+    Reserved,
     /// The node has not enough unreserved CPU, memory or generic resources.
     Resources,
     /// The node lacks a driver for volumes, logs or networks.
@@ -227,8 +247,9 @@ pub enum Filter {
 
 impl Filter {
     /// All filters, in the order in which they are applied.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Ready,
+        Self::Reserved,
         Self::Resources,
         Self::Plugins,
         Self::Devices,
@@ -248,6 +269,7 @@ impl Filter {
         let Seen { node, load, .. } = seen;
         match self {
             Self::Ready => is_open(node),
+            Self::Reserved => needs.may_use(node),
             Self::Resources => has_resources(needs, node, load) && needs.find_generic(seen),
             Self::Plugins => needs.plugins_missing_on(node).next().is_none(),
             Self::Devices => needs
@@ -274,6 +296,7 @@ impl Filter {
         let on = if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") };
         match self {
             Self::Ready => format!("{on} not available for new tasks"),
+            Self::Reserved => format!("{on} reserved for another owner"),
             Self::Resources => format!("insufficient resources on {on}"),
             Self::Plugins => format!("missing plugin on {on}"),
             Self::Devices => format!("requested devices not available on {on}"),
@@ -335,14 +358,14 @@ impl Failures {
     /// The sentence for the task's status, with the most frequent reason first.
     pub fn explain(&self) -> String {
         if self.counts.is_empty() {
-            return "no suitable node".to_owned();
+            return NO_NODE.to_owned();
         }
         let mut counts: Vec<(Filter, usize)> =
             self.counts.iter().map(|(filter, count)| (*filter, *count)).collect();
         counts.sort_by_key(|(filter, count)| (std::cmp::Reverse(*count), *filter));
         let reasons: Vec<String> =
             counts.into_iter().map(|(filter, count)| self.reason(filter, count)).collect();
-        format!("no suitable node ({})", reasons.join("; "))
+        format!("{NO_NODE} ({})", reasons.join("; "))
     }
 
     fn reason(&self, filter: Filter, nodes: usize) -> String {

@@ -1,6 +1,7 @@
 //! An heir is a task that gets sockets or state from the running task of its slot. So it has to run on the same node. With
 //! the sockets it also gets the berth: the same network namespace, addresses and ports of the node.
 
+use super::allowance::Allowance;
 use super::field::Field;
 use super::filter::{Failures, Filter, Requirements, Seen};
 use super::{Group, Waiting, addressed, assign, joining, wait};
@@ -16,9 +17,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A slot: its number, and the node if the service is global.
-type Slot = (u64, Option<NodeId>);
+pub(super) type Slot = (u64, Option<NodeId>);
 
-fn slot_of(task: &Task) -> Slot {
+pub(super) fn slot_of(task: &Task) -> Slot {
     (task.slot, (task.slot == 0).then(|| task.node_id.clone()))
 }
 
@@ -27,6 +28,7 @@ pub(super) fn place_heirs(draft: &mut Draft<'_>, field: &mut Field, service: &Se
     let first = group.first(draft).filter(|task| !task.spec.handover.is_empty());
     let Some(first) = first.filter(|_| draft.blocked(service).is_none()) else { return };
     let (needs, joining) = (Requirements::of(&draft.state, first), joining(draft, service, first));
+    let mut allowance = Allowance::of(&draft.state, first);
     let runs = |task: &&Arc<Task>| is_live(task) && task.status.state == TaskState::Running;
     let mut running: Vec<&Arc<Task>> = draft.state.tasks_of_service(service).filter(runs).collect();
     running.sort_unstable_by_key(|task| task.created_at);
@@ -35,7 +37,9 @@ pub(super) fn place_heirs(draft: &mut Draft<'_>, field: &mut Field, service: &Se
     for tasks in [&mut group.bound, &mut group.free] {
         tasks.retain(|handle| {
             let Some(heir) = Heir::of(&draft.state, *handle, &newest, &needs) else { return true };
-            heir.place(draft, field, &needs, &joining);
+            if allowance.admits(draft, field, *handle) {
+                heir.place(draft, field, &needs, &joining);
+            }
             false
         });
     }
@@ -60,7 +64,7 @@ impl Heir {
         let old = running.get(&slot_of(task))?;
         let node = state.node(&old.node_id)?;
         let suits = node.status.state == NodeState::Ready
-            && node.spec.availability != Availability::Drain
+            && node.availability() != Availability::Drain
             && Filter::STEADY.into_iter().all(|filter| filter.passes(needs, Seen::new(state, node)));
         let host = fits_berth(state, old, task).then(|| Arc::clone(old));
         let gets_state = task.spec.handover.state.is_some() && old.spec.handover.state.is_some();

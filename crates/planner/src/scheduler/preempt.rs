@@ -1,7 +1,8 @@
 //! Preemption: a job that finds no room stops tasks of less urgent jobs. Those start again when there is room. Services are never
-//! stopped for a job.
+//! stopped for a job. Priorities count among the jobs of one owner.
 
-use super::filter::{Filter, Requirements, Seen};
+use super::field::Field;
+use super::filter::{Filter, NO_NODE, Requirements, Seen};
 use crate::draft::Draft;
 use crate::index::{holds_resources, is_live};
 use crate::state::State;
@@ -11,7 +12,7 @@ use gantry_model::job::JobSpec;
 use gantry_model::node::Node;
 use gantry_model::task::{Task, TaskState};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 /// The room that is being cleared in one plan.
@@ -19,8 +20,10 @@ use std::sync::Arc;
 pub struct Claims {
     /// What waiting tasks count on, by node: billionths of a CPU, and bytes.
     promised: BTreeMap<NodeId, (i64, i64)>,
-    /// The priority and the name of the most urgent job among them.
-    first: Option<(i32, String)>,
+    /// These tasks.
+    tasks: HashSet<Handle>,
+    /// The priority and the name of the most urgent job among them, by owner.
+    first: BTreeMap<String, (i32, String)>,
 }
 
 fn reserved(task: &Task) -> (i64, i64) {
@@ -32,32 +35,70 @@ pub fn priority(task: &Task) -> i32 {
     task.work.as_ref().map_or(i32::MAX, |work| work.priority)
 }
 
+/// Whether a task has found no node, and might if others were stopped. An heir waits for one node that it does not name.
+pub fn lacks_room(task: &Task) -> bool {
+    task.status.state == TaskState::Pending
+        && task.status.err.starts_with(NO_NODE)
+        && task.spec.handover.is_empty()
+        && reserved(task) != (0, 0)
+}
+
+/// Whether the owner of a task has less urgent attempts that reserve something. This saves a look at all tasks.
+fn has_lesser(state: &State, task: &Task) -> bool {
+    let least =
+        state.indexes.accounts.of(&task.spec.owner).and_then(|account| account.attempts.keys().next());
+    least.is_some_and(|least| least.priority < priority(task))
+}
+
 impl Claims {
+    /// Whether room is being cleared for a task.
+    pub fn has(&self, task: Handle) -> bool {
+        self.tasks.contains(&task)
+    }
+
+    /// Notes that a task counts on room of a node.
+    pub fn promise(&mut self, field: &mut Field, handle: Handle, task: &Task, node: &NodeId) {
+        let (promised, more) = (self.promised.entry(node.clone()).or_default(), reserved(task));
+        *promised = (promised.0 + more.0, promised.1 + more.1);
+        self.tasks.insert(handle);
+        if let Some(ledger) = &mut field.ledger {
+            ledger.promise(&task.spec);
+        }
+    }
+
     /// Why a task must wait, if it might take the room that is being cleared. Otherwise those that were stopped would be back
     /// before the last of them has ended.
     pub fn hold_back(&self, task: &Task) -> Option<String> {
-        let (urgent, job) = self.first.as_ref()?;
+        let (urgent, job) = self.first.get(&task.spec.owner)?;
         (priority(task) < *urgent && reserved(task) != (0, 0))
             .then(|| format!("room is being made for job {job}"))
     }
 
     /// Clears room for those of a job's tasks that have found no node, where that stops the fewest others.
-    pub fn make_room(&mut self, draft: &mut Draft<'_>, tasks: &[Handle]) {
+    pub fn make_room(&mut self, draft: &mut Draft<'_>, field: &mut Field, tasks: &[Handle]) {
         for handle in tasks {
-            let waits =
-                |task: &&Arc<Task>| task.status.state == TaskState::Pending && reserved(task) != (0, 0);
+            let waits = |task: &&Arc<Task>| {
+                lacks_room(task)
+                    && has_lesser(&draft.state, task)
+                    && field.ledger.as_ref().is_none_or(|ledger| ledger.allows(&draft.state, &task.spec))
+            };
             let Some(task) = draft.state.tasks.at(*handle).filter(waits).cloned() else { continue };
             let (state, needs) = (&draft.state, Requirements::of(&draft.state, &task));
             let nodes =
                 state.nodes().iter().filter(|node| task.node_id.is_empty() || node.id == task.node_id);
-            let ways =
-                nodes.filter_map(|node| Some((self.victims(state, node, &task, &needs)?, node.id.clone())));
+            let is_lesser = |other: &Task| {
+                priority(other) < priority(&task)
+                    && other.spec.owner == task.spec.owner
+                    && starts_again(state, other)
+            };
+            let ways = nodes
+                .filter_map(|node| Some((self.victims(state, node, &needs, is_lesser)?, node.id.clone())));
             match ways.min_by_key(|(victims, node)| (victims.len(), node.clone())) {
                 Some((victims, node)) => {
                     victims.iter().for_each(|victim| draft.desire(victim, TaskState::Shutdown));
-                    let promised = self.promised.entry(node).or_default();
-                    *promised = (promised.0 + needs.nano_cpus, promised.1 + needs.memory_bytes);
-                    self.first.get_or_insert_with(|| (priority(&task), task.service_name.clone()));
+                    self.promise(field, *handle, &task, &node);
+                    let first = self.first.entry(task.spec.owner.clone());
+                    first.or_insert_with(|| (priority(&task), task.service_name.clone()));
                 }
                 // The others have the same needs.
                 None if task.node_id.is_empty() => return,
@@ -66,13 +107,13 @@ impl Claims {
         }
     }
 
-    /// The tasks that must stop until this one fits on a node; `None` if it never would.
-    fn victims(
+    /// The tasks that must stop until another one fits on a node; `None` if it never would.
+    pub fn victims(
         &self,
         state: &State,
         node: &Node,
-        task: &Task,
         needs: &Requirements,
+        may_stop: impl Fn(&Task) -> bool,
     ) -> Option<Vec<Arc<Task>>> {
         let seen = Seen::new(state, node);
         if !Filter::ALL.into_iter().all(|filter| filter == Filter::Resources || filter.passes(needs, seen)) {
@@ -88,9 +129,7 @@ impl Claims {
         let without =
             |free: (i64, i64), other: &Task| (free.0 - reserved(other).0, free.1 - reserved(other).1);
         let staying = state.tasks_of_node(&node.id).filter(|other| holds_resources(other) && is_live(other));
-        let (mut lesser, others): (Vec<_>, Vec<_>) = staying
-            .cloned()
-            .partition(|other| priority(other) < priority(task) && starts_again(state, other));
+        let (mut lesser, others): (Vec<_>, Vec<_>) = staying.cloned().partition(|other| may_stop(other));
         free = others.iter().fold(free, |free, other| without(free, other));
         if !needs.fit_into(free.0, free.1) {
             return None;

@@ -193,6 +193,7 @@ impl<'r> Picker<'r> {
 fn has_room(needs: &Requirements, history: &History, draft: &Draft<'_>, field: &Field, place: usize) -> bool {
     let (spare, node) = (&field.spare[place], &field.nodes[place]);
     needs.fit_into(spare.nano_cpus, spare.memory_bytes)
+        && (!field.owned.has(place) || needs.may_use(node))
         && (needs.max_replicas == 0 || u64::from(history.tasks[place]) < needs.max_replicas)
         && (needs.generic.is_empty() || needs.find_generic(Seen::new(&draft.state, node)))
         && (!needs.has_ports() || Filter::HostPorts.passes(needs, Seen::new(&draft.state, node)))

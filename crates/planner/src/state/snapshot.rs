@@ -82,10 +82,12 @@ impl<'de> Deserialize<'de> for State {
             index: read.index,
             cluster: read.cluster.map(Arc::new),
             secrets: read.secrets.into_iter().collect(),
-            configs: read.configs.into_iter().collect(),
             ..State::default()
         };
         state.indexes.data_touched = read.index;
+        for config in read.configs {
+            state.insert(read.index, Object::Config(Box::new(config)));
+        }
         for node in read.nodes {
             state.insert(read.index, Object::Node(Box::new(node)));
         }

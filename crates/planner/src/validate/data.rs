@@ -37,6 +37,8 @@ pub fn secret_spec(
 /// change.
 pub fn config_spec(state: &State, wanted: DataSpec, existing: Option<&Config>) -> Result<DataSpec, Invalid> {
     crate::class::check(&wanted)?;
+    crate::team::check(&wanted)?;
+    crate::maintenance::check(&wanted)?;
     if let Some(existing) = existing {
         return only_labels(wanted, &existing.spec);
     }

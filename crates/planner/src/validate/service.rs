@@ -3,8 +3,8 @@
 use super::{Invalid, check_dns_name, handover, job, spec};
 use crate::allocator::{is_of_node, network_of};
 use crate::constraint::Constraints;
-use crate::find;
 use crate::state::State;
+use crate::{find, team};
 use gantry_model::function::Function;
 use gantry_model::reference::Reference;
 use gantry_model::service::{
@@ -12,6 +12,7 @@ use gantry_model::service::{
     ServiceMode, ServiceSpec, TaskResources, TaskRuntime, TaskSpec, UpdateConfig,
 };
 use gantry_model::task_template;
+use gantry_model::team::named_owner;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 
@@ -34,6 +35,7 @@ pub fn service_spec(
     check_labels(&wanted)?;
     job::check(state, &mut wanted)?;
     crate::class::resolve(state, &mut wanted)?;
+    wanted.task_template.owner = named_owner(&wanted).or_else(spec)?;
     handover::check(state, &mut wanted)?;
     // The networks stay where the client gave them, beside the template or in it, because it looks for them
     // there.
@@ -51,6 +53,7 @@ pub fn service_spec(
         check_ports_are_free(state, &endpoint.ports, existing)?;
     }
     check_mesh_reaches(&wanted)?;
+    team::admit(state, &wanted, existing)?;
     Ok(wanted)
 }
 
@@ -87,9 +90,10 @@ fn networks_of(wanted: &ServiceSpec) -> &[NetworkAttachmentConfig] {
 }
 
 /// Checks that a service can return to its previous specification. Another service may have published one of
-/// its ports meanwhile, or may follow it now.
+/// its ports meanwhile, may follow it now, or may have got its part of the quota.
 pub fn returned_spec(state: &State, previous: &ServiceSpec, service: &Service) -> Result<(), Invalid> {
     job::check(state, &mut previous.clone())?;
+    team::admit(state, previous, Some(service))?;
     check_ports_are_free(state, previous.ports(), Some(service))
 }
 
@@ -228,7 +232,8 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
     let preferences = descriptors.filter(|descriptor| !is_spread(descriptor)).map(|descriptor| {
         format!("placement preference {descriptor:?} has no effect: tasks are spread over node.labels.* and engine.labels.* only")
     });
-    preferences.chain(unanswered_ports(state, wanted)).chain(job::warnings(state, wanted)).collect()
+    let others = unanswered_ports(state, wanted).into_iter().chain(team::warnings(state, wanted));
+    preferences.chain(others).chain(job::warnings(state, wanted)).collect()
 }
 
 /// Containers with an address of the LAN reply directly, with that address, and not through the node that got

@@ -1,0 +1,138 @@
+//! Maintenance windows: times in which nodes have no tasks (docs/teams.md).
+//!
+//! ```text
+//!  active ─► paused ─► drained ─────────────────► active
+//!            │ pause   │ drain   │ duration       │
+//!                                start            end
+//! ```
+//!
+//! The planner writes the phase into the node, beside the availability that the operator has set. The stricter one counts. So
+//! neither overwrites the other, and a new leader needs nothing but the windows and the time.
+
+mod window;
+
+pub use window::KIND;
+pub(crate) use window::Window;
+
+use crate::draft::Draft;
+use crate::settings::{self, Settings};
+use crate::state::State;
+use crate::validate::{self, Invalid};
+use gantry_model::node::{Availability, Maintenance, Node};
+use gantry_model::secret::DataSpec;
+use jiff::Timestamp;
+use serde::Serialize;
+use std::cmp::Reverse;
+
+/// Brings the nodes into the phases of their windows. It remembers what it has worked out, which only saves time.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Keeper {
+    /// The state of the configs from which `open` comes, and the time.
+    read: Option<(u64, Timestamp)>,
+    /// When a window gets into its next phase.
+    until: Option<Timestamp>,
+    /// The windows that act now.
+    open: Vec<(Window, Maintenance)>,
+    /// The state of the nodes in which all of them agreed with `open`.
+    agreed: Option<u64>,
+}
+
+impl Keeper {
+    pub fn tend(&mut self, draft: &mut Draft<'_>) {
+        let (now, indexes) = (draft.now.timestamp(), &draft.state.indexes);
+        let is_current = self.read.is_some_and(|(data, at)| data == indexes.data_touched && at <= now);
+        if !is_current || self.until.is_some_and(|until| until <= now) {
+            self.read(&draft.state, now);
+        }
+        // Nobody else puts a node into maintenance, so without open windows their changes do not matter.
+        let nodes = indexes.nodes_touched;
+        if !self.agreed.is_some_and(|agreed| self.open.is_empty() || agreed == nodes) {
+            let changed: Vec<Node> =
+                draft.state.nodes().iter().filter_map(|node| self.changed(node)).collect();
+            // The plan may be refused, so only the next one can tell.
+            self.agreed = changed.is_empty().then_some(nodes);
+            changed.into_iter().for_each(|node| draft.put_node(node));
+        }
+        if let Some(until) = self.until {
+            draft.wake(until.into());
+        }
+    }
+
+    fn read(&mut self, state: &State, now: Timestamp) {
+        let had_open = !std::mem::take(&mut self.open).is_empty();
+        (self.read, self.until) = (Some((state.indexes.data_touched, now)), None);
+        for window in Window::all(state) {
+            let Some((phase, until)) = window.phase(now) else { continue };
+            self.until = Some(self.until.map_or(until, |other| other.min(until)));
+            if phase.availability != Availability::Active {
+                self.open.push((window, phase));
+            }
+        }
+        self.open.sort_by_key(|(_, phase)| Reverse((phase.availability, phase.end, phase.window.clone())));
+        if had_open || !self.open.is_empty() {
+            self.agreed = None;
+        }
+    }
+
+    fn changed(&self, node: &Node) -> Option<Node> {
+        let phase = self.open.iter().find(|(window, _)| window.covers(node)).map(|(_, phase)| phase);
+        (phase != node.maintenance.as_deref())
+            .then(|| Node { maintenance: phase.cloned().map(Box::new), ..node.clone() })
+    }
+}
+
+/// A window as clients see it (`GET /gantry/maintenance`).
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Shown {
+    /// Its name.
+    pub name: String,
+    /// Its settings.
+    pub settings: Settings,
+    /// The host names of its nodes.
+    pub nodes: Vec<String>,
+    /// Its present or next time; `None` if all are past.
+    pub next: Option<Maintenance>,
+}
+
+/// All windows by name.
+pub fn shown(state: &State, now: Timestamp) -> Vec<Shown> {
+    let show = |window: Window| {
+        let covered = state.nodes().iter().filter(|node| window.covers(node));
+        let mut nodes: Vec<String> = covered.map(|node| node.description.hostname.clone()).collect();
+        nodes.sort();
+        Shown {
+            next: window.phase(now).map(|(phase, _)| phase),
+            nodes,
+            name: window.name,
+            settings: window.settings,
+        }
+    };
+    let mut all: Vec<Shown> = Window::all(state).map(show).collect();
+    all.sort_by(|a, b| a.name.cmp(&b.name));
+    all
+}
+
+/// Refuses a config that would define a window with wrong settings.
+pub(crate) fn check(config: &DataSpec) -> Result<(), Invalid> {
+    let read = settings::of_config(KIND, config);
+    let window = read.map(|(name, settings)| Window::parse(name, settings, Timestamp::UNIX_EPOCH));
+    window.transpose().map(drop).or_else(validate::spec)
+}
+
+/// Refuses a window that can't be meant: its time is past, or it names a node that does not exist. What it said before is not
+/// checked again.
+pub fn check_request(state: &State, name: &str, wanted: &Settings, now: Timestamp) -> Result<(), Invalid> {
+    let window = Window::parse(name.to_owned(), wanted.clone(), now).or_else(validate::spec)?;
+    let old = Window::all(state).find(|old| old.name == name);
+    let is_new = |key: &str| old.as_ref().is_none_or(|old| old.settings.get(key) != wanted.get(key));
+    if is_new("schedule") && window.phase(now).is_none() {
+        return validate::spec(format!(
+            "invalid maintenance window {name}: schedule: all its times are past"
+        ));
+    }
+    match window.unknown_node(state).filter(|_| is_new("nodes")) {
+        Some(node) => Err(Invalid::NotFound { kind: "node", name: node.to_owned() }),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,103 @@
+//! A window: which nodes it is for, and when.
+
+use crate::constraint::Constraints;
+use crate::schedule::{self, Timetable};
+use crate::settings::{self, Settings};
+use crate::state::State;
+use gantry_model::node::{Availability, Maintenance, Node};
+use gantry_model::{duration, team};
+use jiff::Timestamp;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The kind of the configs that hold windows ([`crate::settings`]).
+pub const KIND: &str = "gantry.maintenance";
+const KEYS: [&str; 7] = ["schedule", "zone", "duration", "drain", "pause", "nodes", "constraint"];
+/// How long the drain and the pause before it take, unless the window says otherwise.
+const AHEAD: Duration = Duration::from_mins(10);
+/// The longest duration of a setting.
+const YEAR: Duration = Duration::from_hours(366 * 24);
+
+/// A maintenance window.
+#[derive(Debug, Clone)]
+pub struct Window {
+    pub name: String,
+    pub settings: Settings,
+    starts: Timetable,
+    duration: Duration,
+    /// How long before the start the nodes are drained.
+    drain: Duration,
+    /// How long before that they get no new tasks.
+    pause: Duration,
+    /// Ids or host names. Without any, the constraints alone choose.
+    nodes: BTreeSet<String>,
+    constraints: Constraints,
+}
+
+impl Window {
+    /// The windows of a cluster. Their settings were checked when they were written.
+    pub fn all(state: &State) -> impl Iterator<Item = Self> {
+        state.configs().iter().filter_map(|config| {
+            let (name, settings) = settings::of_config(KIND, &config.spec)?;
+            Self::parse(name, settings, config.created_at?.timestamp()).ok()
+        })
+    }
+
+    /// Reads and checks the settings. Intervals count from `origin`.
+    pub fn parse(name: String, settings: Settings, origin: Timestamp) -> Result<Self, String> {
+        let refuse = |key: &str, why: &str| format!("invalid maintenance window {name}: {key}: {why}");
+        team::check_name(&name).map_err(|why| refuse("name", &why))?;
+        if let Some(key) = settings.keys().find(|key| !KEYS.contains(&key.as_str())) {
+            return Err(refuse(key, &format!("there is no such setting, only {}", KEYS.join(", "))));
+        }
+        let text = |key: &str| settings.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
+        let list =
+            |key: &str| text(key).into_iter().flat_map(|all| all.split(',')).map(|one| one.trim().to_owned());
+        let span = |key: &str, least: Duration| {
+            let read = |text: &str| duration::parse(text).ok().filter(|span| (least..=YEAR).contains(span));
+            let why = format!("expected a duration such as 90m, from {} to a year", duration::format(least));
+            text(key).map(|text| read(text).ok_or_else(|| refuse(key, &why))).transpose()
+        };
+        let zone = schedule::zone(text("zone").unwrap_or("UTC")).map_err(|why| refuse("zone", &why))?;
+        let starts = text("schedule").ok_or_else(|| refuse("schedule", "it is missing"))?;
+        let starts = Timetable::parse(starts, &zone, origin).map_err(|why| refuse("schedule", &why))?;
+        let constraints = Constraints::parse(&list("constraint").collect::<Vec<_>>())
+            .map_err(|why| refuse("constraint", &why.to_string()))?;
+        let nodes: BTreeSet<String> = list("nodes").collect();
+        if nodes.contains("") || nodes.is_empty() && constraints.is_empty() {
+            return Err(refuse("nodes", "expected their names, or a constraint"));
+        }
+        let duration =
+            span("duration", Duration::from_secs(1))?.ok_or_else(|| refuse("duration", "it is missing"))?;
+        let drain = span("drain", Duration::ZERO)?.unwrap_or(AHEAD);
+        let pause = span("pause", Duration::ZERO)?.unwrap_or(AHEAD);
+        Ok(Self { name, settings, starts, duration, drain, pause, nodes, constraints })
+    }
+
+    /// Whether it is for this node.
+    pub fn covers(&self, node: &Node) -> bool {
+        (self.nodes.is_empty() || names(node).any(|name| self.nodes.contains(name)))
+            && self.constraints.met_by(node)
+    }
+
+    /// A name in its list that no node has.
+    pub fn unknown_node(&self, state: &State) -> Option<&str> {
+        let known: BTreeSet<&str> = state.nodes().iter().flat_map(|node| names(node)).collect();
+        self.nodes.iter().map(String::as_str).find(|name| !known.contains(name))
+    }
+
+    /// Its present or next time with what that means for nodes now, and when this changes. `None`: all its times are past.
+    pub fn phase(&self, now: Timestamp) -> Option<(Maintenance, Timestamp)> {
+        let start = self.starts.next(now.checked_sub(self.duration).ok()?)?;
+        let (drained, end) = (start.checked_sub(self.drain).ok()?, start.checked_add(self.duration).ok()?);
+        let paused = drained.checked_sub(self.pause).ok()?;
+        let phases =
+            [(Availability::Active, paused), (Availability::Pause, drained), (Availability::Drain, end)];
+        let (availability, until) = phases.into_iter().find(|(_, until)| now < *until)?;
+        Some((Maintenance { window: self.name.clone(), availability, start, end }, until))
+    }
+}
+
+fn names(node: &Node) -> impl Iterator<Item = &str> {
+    [node.id.as_str(), node.description.hostname.as_str()].into_iter()
+}

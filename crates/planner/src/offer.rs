@@ -1,0 +1,48 @@
+//! Offers: schedulers of others choose nodes for their own tasks, as with Mesos (docs/teams.md).
+//!
+//! | module | what it decides |
+//! |---|---|
+//! | `room` | what is free for an owner |
+//! | `session` | what a subscriber is told: offers, their ends, and the states of its tasks |
+//! | `launch` | whether the leader takes tasks |
+//! | `report` | the state of a task |
+//!
+//! Offers are optimistic. They follow from the state, bind nothing, and are not in the store. So a scheduler that hoards them or
+//! dies harms nobody. A task is a transient job with one run, and the planner alone gives it its node. So two schedulers can't both
+//! get the same room, and quotas and shares hold as for every task.
+
+mod launch;
+mod report;
+mod room;
+mod session;
+
+pub use launch::{Launch, launch};
+pub use report::{Progress, Report, find_task, reports};
+pub use session::{Event, Offer, Session, Wish};
+
+use gantry_model::service::ServiceSpec;
+use gantry_model::team::{self, SCHEDULER_LABEL};
+
+/// The scheduler for whose task a service stands.
+pub(crate) fn scheduler_of(spec: &ServiceSpec) -> Option<&str> {
+    spec.labels.get(SCHEDULER_LABEL).map(String::as_str)
+}
+
+/// The name of the job that stands for a task.
+fn job_name(scheduler: &str, task: &str) -> String {
+    format!("{scheduler}_{task}")
+}
+
+/// Checks the names of a scheduler and of its owner, which may be empty.
+pub fn check_names(scheduler: &str, owner: &str) -> Result<(), String> {
+    if team::check_name(scheduler).is_err() || scheduler.contains(['_', '.']) {
+        return Err(format!(
+            "invalid name {scheduler:?} of a scheduler: expected up to 40 letters, digits and `-`"
+        ));
+    }
+    if owner.is_empty() {
+        Ok(())
+    } else {
+        team::check_name(owner).map_err(|why| format!("invalid owner: {why}"))
+    }
+}

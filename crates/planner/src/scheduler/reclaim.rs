@@ -1,0 +1,202 @@
+//! Reclaiming: a task that has waited for a while stops attempts of jobs whose owners have more than its own.
+//!
+//! An owner gives room back only if it then still has as large a share as the one who gets it. So the room is never claimed
+//! back at once. Tasks of services are never stopped.
+
+use super::field::Field;
+use super::filter::Requirements;
+use super::preempt::{Claims, lacks_room};
+use crate::draft::Draft;
+use crate::state::State;
+use crate::table::Handle;
+use crate::team::{Amounts, Ledger, yields};
+use gantry_model::node::Node;
+use gantry_model::task::{Task, TaskState};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a task waits before others are stopped for it. Short attempts end by themselves meanwhile.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Room is cleared for so many tasks at a time.
+const MOST_CLAIMS: usize = 256;
+
+/// The nodes on which attempts are being stopped.
+fn being_cleared(state: &State, field: &Field) -> Vec<usize> {
+    let is_cleared =
+        |place: &usize| state.load_of(&field.nodes[*place].id).is_some_and(|load| load.leaving > 0);
+    (0..field.nodes.len()).filter(is_cleared).collect()
+}
+
+/// Keeps jobs from the nodes that are being cleared. Otherwise those that were stopped would be back before the last of them
+/// has ended.
+pub fn protect(draft: &Draft<'_>, field: &mut Field) {
+    let has_claim = |task: &Arc<Task>| {
+        lacks_room(task) && task.created_at.is_none_or(|at| at.after(PATIENCE) <= draft.now)
+    };
+    let cleared = being_cleared(&draft.state, field);
+    if !cleared.is_empty() && draft.state.unplaced().any(has_claim) {
+        cleared.into_iter().for_each(|place| field.close(place));
+    }
+}
+
+/// The tasks of one template that have waited long enough.
+struct Claimants {
+    tasks: VecDeque<Handle>,
+    /// How many of the nodes that are being cleared, and of all nodes, have nothing left for them.
+    passed: (usize, usize),
+}
+
+/// Clears room for the tasks of these groups that still wait. The owner with the smallest share is next.
+pub fn reclaim(draft: &mut Draft<'_>, field: &mut Field, claims: &mut Claims, groups: Vec<Vec<Handle>>) {
+    let mut queues = claimants(draft, claims, groups);
+    let mut order: BTreeSet<(u64, String)> =
+        queues.keys().map(|owner| (field.rank(&draft.state, owner), owner.clone())).collect();
+    let mut search = Search::new(&draft.state, field);
+    let mut left = MOST_CLAIMS;
+    while let Some((_, owner)) = order.pop_first().filter(|_| left > 0) {
+        let Some(queue) = queues.get_mut(&owner) else { continue };
+        let Some(mut group) = queue.pop_front() else { continue };
+        let next =
+            group.tasks.pop_front().and_then(|handle| Some((handle, draft.state.tasks.at(handle)?.clone())));
+        if let Some((handle, task)) = next {
+            let found = search.way(&draft.state, field, claims, &task, &mut group.passed);
+            // Without a node of their own, the others of the group would find nothing either.
+            if found.is_some() || !task.node_id.is_empty() {
+                queue.push_front(group);
+            }
+            if let Some((node, victims)) = found {
+                victims.iter().for_each(|victim| draft.desire(victim, TaskState::Shutdown));
+                claims.promise(field, handle, &task, &node.id);
+                left -= 1;
+            }
+        }
+        order.insert((field.rank(&draft.state, &owner), owner));
+    }
+}
+
+fn claimants(
+    draft: &mut Draft<'_>,
+    claims: &Claims,
+    groups: Vec<Vec<Handle>>,
+) -> BTreeMap<String, VecDeque<Claimants>> {
+    let mut queues: BTreeMap<String, VecDeque<Claimants>> = BTreeMap::new();
+    for mut tasks in groups {
+        tasks.retain(|handle| {
+            let task = draft.state.tasks.at(*handle).filter(|task| lacks_room(task) && !claims.has(*handle));
+            task.map(|task| task.created_at).is_some_and(|since| draft.passed(since, PATIENCE))
+        });
+        if let Some(first) = tasks.first().and_then(|first| draft.state.tasks.at(*first)) {
+            let queue = queues.entry(first.spec.owner.clone()).or_default();
+            queue.push_back(Claimants { tasks: tasks.into(), passed: (0, 0) });
+        }
+    }
+    queues
+}
+
+/// The search for room in one plan.
+struct Search {
+    /// The places of the nodes on which attempts were stopped by earlier plans.
+    cleared: Vec<usize>,
+    /// The largest share that an owner would keep without one of its attempts. In a cluster that is full and fair, each claim
+    /// is above that, and no node is looked at.
+    richest: f64,
+    in_vain: HashSet<Requirements>,
+}
+
+/// A node, and the attempts that must stop there.
+type Way = (Arc<Node>, Vec<Arc<Task>>);
+
+impl Search {
+    fn new(state: &State, field: &Field) -> Self {
+        let kept = state.indexes.accounts.all().flat_map(|account| {
+            let kinds = account.attempts.keys().filter(|kind| kind.yields);
+            kinds.filter_map(|kind| Some(field.ledger.as_ref()?.share(state, &account.owner, kind.room * -1)))
+        });
+        Self {
+            cleared: being_cleared(state, field),
+            richest: kept.fold(0.0, f64::max),
+            in_vain: HashSet::new(),
+        }
+    }
+
+    fn way(
+        &mut self,
+        state: &State,
+        field: &Field,
+        claims: &Claims,
+        task: &Task,
+        passed: &mut (usize, usize),
+    ) -> Option<Way> {
+        let ledger = field.ledger.as_ref().filter(|ledger| ledger.allows(state, &task.spec))?;
+        let needs = Requirements::of(state, task);
+        let level = ledger.share(state, &task.spec.owner, Amounts::room(&task.spec));
+        let claim = Claim { state, ledger, claims, task, needs: &needs, level };
+        if !task.node_id.is_empty() {
+            return claim.on(state.node(&task.node_id)?);
+        }
+        if self.in_vain.contains(&needs) {
+            return None;
+        }
+        // Room that is on its way comes first. Otherwise each plan would stop more attempts for the same task.
+        let coming =
+            |at: usize| claim.on(&field.nodes[self.cleared[at]]).filter(|(_, victims)| victims.is_empty());
+        // A node may not be able to take a second one.
+        let step = usize::from(needs.max_replicas > 0 || needs.has_ports());
+        let found = first_from(&mut passed.0, self.cleared.len(), step, coming).or_else(|| {
+            let nodes = if self.richest >= level { field.nodes.len() } else { 0 };
+            first_from(&mut passed.1, nodes, step, |place| claim.on(&field.nodes[place]))
+        });
+        if found.is_none() {
+            self.in_vain.insert(needs);
+        }
+        found
+    }
+}
+
+/// The first way at or after a position, which moves there and `step` further.
+fn first_from(
+    position: &mut usize,
+    end: usize,
+    step: usize,
+    way: impl Fn(usize) -> Option<Way>,
+) -> Option<Way> {
+    let (at, found) = (*position..end).find_map(|at| Some((at, way(at)?)))?;
+    *position = at + step;
+    Some(found)
+}
+
+/// The claim of one task.
+struct Claim<'c> {
+    state: &'c State,
+    ledger: &'c Ledger,
+    claims: &'c Claims,
+    task: &'c Task,
+    needs: &'c Requirements,
+    /// The share of its owner once it runs.
+    level: f64,
+}
+
+impl Claim<'_> {
+    fn can_spare(&self, owner: &str, room: Amounts) -> bool {
+        owner != self.task.spec.owner && self.ledger.share(self.state, owner, room * -1) >= self.level
+    }
+
+    fn on(&self, node: &Arc<Node>) -> Option<Way> {
+        let load = self.state.load_of(&node.id)?;
+        let at_best = Amounts::of_node(node) - Amounts::new(load.nano_cpus, load.memory_bytes)
+            + Amounts::new(load.yielding.0, load.yielding.1);
+        if load.yielding == (0, 0) || !Amounts::room(&self.task.spec).fits(at_best) {
+            return None;
+        }
+        let may_stop =
+            |other: &Task| yields(other) && self.can_spare(&other.spec.owner, Amounts::room(&other.spec));
+        let victims = self.claims.victims(self.state, node, self.needs, may_stop)?;
+        let mut losses: BTreeMap<&str, Amounts> = BTreeMap::new();
+        for victim in &victims {
+            *losses.entry(&victim.spec.owner).or_default() += Amounts::room(&victim.spec);
+        }
+        let is_fair = losses.into_iter().all(|(owner, loss)| self.can_spare(owner, loss));
+        is_fair.then(|| (Arc::clone(node), victims))
+    }
+}

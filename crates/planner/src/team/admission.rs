@@ -1,0 +1,111 @@
+//! Admission: a specification is refused if the services of its owner would ask for more than the quota.
+//!
+//! Only steady tasks count here. Those of jobs and those that the scaler adds come and go, so they wait for their turn instead.
+
+use super::{Amounts, Quota, Resource};
+use crate::constraint::Constraints;
+use crate::scheduler::runs_platform;
+use crate::state::State;
+use crate::validate::Invalid;
+use gantry_model::job::is_transient;
+use gantry_model::node::Node;
+use gantry_model::service::{Service, ServiceMode, ServiceSpec};
+use gantry_model::team::OWNER_LABEL;
+
+/// Checks a specification, whose template names its owner, against the quota.
+pub fn admit(state: &State, wanted: &ServiceSpec, existing: Option<&Service>) -> Result<(), Invalid> {
+    let (owner, quotas) = (&wanted.task_template.owner, state.indexes.accounts.quotas());
+    let old = existing.map(|service| &service.spec);
+    let Some(quota) = quotas.get(owner) else {
+        return match old.map(|old| &old.task_template.owner).filter(|old| quotas.contains_key(*old)) {
+            Some(old) => Err(Invalid::Precondition(format!(
+                "service {} counts in the quota of {old}: its label {OWNER_LABEL} can only name another owner with a quota (see: gantry quota ls)",
+                wanted.name
+            ))),
+            None => Ok(()),
+        };
+    };
+    let old = old.filter(|old| old.task_template.owner == *owner);
+    let why = too_many(state, quota, wanted, old)
+        .or_else(|| unbounded(state, quota, wanted, old))
+        .or_else(|| too_much(state, quota, wanted, old));
+    why.map_or(Ok(()), |why| Err(Invalid::Precondition(format!("the quota of {owner} for {why}"))))
+}
+
+fn too_many(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&ServiceSpec>) -> Option<String> {
+    let has = state.indexes.accounts.of(&wanted.task_template.owner).map_or(0, |account| account.services);
+    let limit = quota.services.filter(|limit| old.is_none() && has >= *limit)?;
+    Some(format!("services is {limit}: it has {has}, and {} would be one more", wanted.name))
+}
+
+/// A service from before the quota may stay without a limit, as long as it does not grow.
+fn unbounded(
+    state: &State,
+    quota: &Quota,
+    wanted: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+) -> Option<String> {
+    Resource::ALL.into_iter().find_map(|resource| {
+        let (limit, flag) = (quota.limit(resource)?, resource.missing_limit(&wanted.task_template)?);
+        let is_as_before = |old: &ServiceSpec| {
+            resource.missing_limit(&old.task_template).as_ref() == Some(&flag)
+                && steady_tasks(state, wanted) <= steady_tasks(state, old)
+        };
+        let (key, limit, name) = (resource.key(), resource.show(limit), &wanted.name);
+        (!old.is_some_and(is_as_before))
+            .then(|| format!("{key} is {limit}, but service {name} has no limit: give it {flag}"))
+    })
+}
+
+fn too_much(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&ServiceSpec>) -> Option<String> {
+    let (name, cost) = (&wanted.name, Amounts::cost(&wanted.task_template));
+    let old_cost = old.map(|old| Amounts::cost(&old.task_template)).unwrap_or_default();
+    if let Some((resource, limit)) = quota.exceeded(Amounts::default(), old_cost, cost) {
+        let [limit, one] = [limit, cost[resource]].map(|amount| resource.show(amount));
+        return Some(format!("{} is {limit}: a single task of {name} asks for {one}", resource.key()));
+    }
+    let tasks = Some(steady_tasks(state, wanted)).filter(|tasks| *tasks > 0)?;
+    let is_other =
+        |spec: &&ServiceSpec| spec.task_template.owner == wanted.task_template.owner && spec.name != *name;
+    let others = state.standing_services().map(|service| &service.spec).filter(is_other);
+    let others: Amounts = others.map(|other| asked(state, other)).sum();
+    let new = cost * tasks.into();
+    let (resource, limit) =
+        quota.exceeded(others, old.map(|old| asked(state, old)).unwrap_or_default(), new)?;
+    let [limit, others, new, one] =
+        [limit, others[resource], new[resource], cost[resource]].map(|amount| resource.show(amount));
+    Some(format!(
+        "{} is {limit}: its other services take {others}, and {name} asks for {new} ({tasks} × {one})",
+        resource.key()
+    ))
+}
+
+/// What the steady tasks of a service cost.
+pub(super) fn asked(state: &State, spec: &ServiceSpec) -> Amounts {
+    Amounts::cost(&spec.task_template) * steady_tasks(state, spec).into()
+}
+
+/// A global service also counts the nodes that are drained or down, because they come back.
+fn steady_tasks(state: &State, spec: &ServiceSpec) -> u64 {
+    let template = &spec.task_template;
+    match (spec.mode, Constraints::parse(&template.placement.constraints)) {
+        _ if is_transient(spec) => 0,
+        (ServiceMode::Replicated { replicas }, _) => replicas,
+        (ServiceMode::Global, Ok(constraints)) => {
+            let suits = |node: &Node| {
+                constraints.met_by(node)
+                    && runs_platform(node, &template.placement.platforms)
+                    && node.is_for(&template.owner)
+            };
+            state.nodes().iter().filter(|node| suits(node)).count() as u64
+        }
+        _ => 0,
+    }
+}
+
+/// An owner without a quota among others with one may be a typing error.
+pub fn warnings(state: &State, wanted: &ServiceSpec) -> Option<String> {
+    let (owner, quotas) = (&wanted.task_template.owner, state.indexes.accounts.quotas());
+    (!owner.is_empty() && !quotas.is_empty() && !quotas.contains_key(owner))
+        .then(|| format!("label {OWNER_LABEL}: {owner} has no quota (see: gantry quota ls)"))
+}

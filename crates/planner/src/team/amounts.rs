@@ -1,0 +1,163 @@
+//! Amounts of processors, memory and storage, and what a task takes of them.
+
+use gantry_model::container::Mount;
+use gantry_model::node::Node;
+use gantry_model::service::TaskSpec;
+use gantry_model::size;
+use std::ops::{Add, AddAssign, Index, Mul, Sub};
+
+/// What a quota limits, besides the number of services.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Resource {
+    /// In billionths of a CPU.
+    Cpu,
+    /// In bytes.
+    Memory,
+    /// In bytes.
+    Storage,
+}
+
+impl Resource {
+    pub const ALL: [Self; 3] = [Self::Cpu, Self::Memory, Self::Storage];
+
+    /// Its key in the settings of a quota.
+    pub fn key(self) -> &'static str {
+        ["cpu", "memory", "storage"][self as usize]
+    }
+
+    /// An amount for people: `1.5`, `512MiB`.
+    pub fn show(self, amount: i128) -> String {
+        let units = [(1i128 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
+        let (unit, name) = match self {
+            Self::Cpu => (1_000_000_000, ""),
+            _ => units.into_iter().find(|(unit, _)| amount >= *unit).unwrap_or((1, "B")),
+        };
+        let number = format!("{:.3}", amount as f64 / unit as f64);
+        format!("{}{name}", number.trim_end_matches('0').trim_end_matches('.'))
+    }
+
+    /// What a template must say so that its tasks can't take more than they cost; `None` if it does.
+    pub fn missing_limit(self, spec: &TaskSpec) -> Option<String> {
+        let limits = spec.resources.limits.as_ref();
+        match self {
+            Self::Cpu => limits.is_none_or(|has| has.nano_cpus <= 0).then(|| "--limit-cpu".to_owned()),
+            Self::Memory => {
+                limits.is_none_or(|has| has.memory_bytes <= 0).then(|| "--limit-memory".to_owned())
+            }
+            Self::Storage => volumes(spec)
+                .find(|mount| size_of(mount).is_none() && is_on_own_disk(mount))
+                .map(|mount| format!("volume-opt=size=SIZE for the volume at {}", mount.target)),
+        }
+    }
+}
+
+/// An amount of each resource. Clients choose the numbers, so sums need more than 64 bits.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Amounts([i128; 3]);
+
+impl Amounts {
+    /// Billionths of a CPU, and bytes of memory.
+    pub fn new(nano_cpus: i64, memory_bytes: i64) -> Self {
+        Self([nano_cpus.into(), memory_bytes.into(), 0])
+    }
+
+    /// The amounts that a function gives.
+    pub fn by(amount: impl Fn(Resource) -> i128) -> Self {
+        Self(Resource::ALL.map(amount))
+    }
+
+    /// What a node has.
+    pub fn of_node(node: &Node) -> Self {
+        Self::new(node.description.resources.nano_cpus, node.description.resources.memory_bytes)
+    }
+
+    /// What a task reserves on its node. Shares are made of this.
+    pub fn room(spec: &TaskSpec) -> Self {
+        spec.reserved().map_or_else(Self::default, |has| Self::new(has.nano_cpus, has.memory_bytes))
+    }
+
+    /// What a task counts in a quota: its limits or its reservations, whichever is more.
+    pub fn cost(spec: &TaskSpec) -> Self {
+        let limits = spec.resources.limits.as_ref();
+        let mut most = limits.map_or_else(Self::default, |has| Self::new(has.nano_cpus, has.memory_bytes));
+        let options = spec.container_spec.iter().flat_map(|container| &container.host);
+        let layer =
+            options.flat_map(|host| host.storage_opt.values()).filter_map(|text| size::parse(text).ok());
+        most.0[Resource::Storage as usize] =
+            layer.chain(volumes(spec).filter_map(size_of)).map(i128::from).sum();
+        let room = Self::room(spec);
+        Self::by(|resource| most[resource].max(room[resource]))
+    }
+
+    /// Whether nothing is more than in `other`. Who asks for nothing finds it everywhere.
+    pub fn fits(self, other: Self) -> bool {
+        Resource::ALL.into_iter().all(|resource| self[resource] <= other[resource].max(0))
+    }
+
+    /// An amount as the API has it.
+    pub fn figure(self, resource: Resource) -> i64 {
+        i64::try_from(self[resource].max(0)).unwrap_or(i64::MAX)
+    }
+}
+
+/// The volumes to which a task can write.
+fn volumes(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
+    let mounts = spec.container_spec.iter().flat_map(|container| &container.mounts);
+    mounts.filter(|mount| mount.r#type == "volume" && !mount.read_only)
+}
+
+fn size_of(mount: &Mount) -> Option<u64> {
+    size::parse(mount.volume_options.as_ref()?.driver_config.as_ref()?.options.get("size")?).ok()
+}
+
+/// Other drivers, and file systems that a volume mounts, have limits of their own.
+fn is_on_own_disk(mount: &Mount) -> bool {
+    let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
+    driver.is_none_or(|driver| {
+        matches!(driver.name.as_str(), "" | "local") && !driver.options.contains_key("type")
+    })
+}
+
+impl Index<Resource> for Amounts {
+    type Output = i128;
+
+    fn index(&self, resource: Resource) -> &i128 {
+        &self.0[resource as usize]
+    }
+}
+
+impl Add for Amounts {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self::by(|resource| self[resource] + other[resource])
+    }
+}
+
+impl AddAssign for Amounts {
+    fn add_assign(&mut self, other: Self) {
+        *self = *self + other;
+    }
+}
+
+impl Sub for Amounts {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self::by(|resource| self[resource] - other[resource])
+    }
+}
+
+impl Mul<i128> for Amounts {
+    type Output = Self;
+
+    fn mul(self, times: i128) -> Self {
+        Self::by(|resource| self[resource] * times)
+    }
+}
+
+impl std::iter::Sum for Amounts {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), Add::add)
+    }
+}

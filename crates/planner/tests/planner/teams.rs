@@ -1,0 +1,134 @@
+//! What the tests of quotas, shares, windows and offers have in common, and all of these together in a seeded simulation.
+
+use crate::offers::{launch, task};
+use crate::runs;
+use crate::simulation::{Dice, seeds};
+use crate::world::{World, node, replicated, set_image};
+use gantry_model::id::{ConfigId, ServiceId, TaskId};
+use gantry_model::job::JobAction;
+use gantry_model::secret::Config;
+use gantry_model::service::{ServiceMode, ServiceSpec, TaskResources, UpdateConfig, UpdateOrder};
+use gantry_model::task::TaskState;
+use gantry_model::team::OWNER_LABEL;
+use gantry_planner::{Change, Object, State, job, maintenance, settings, team, validate};
+use std::collections::BTreeSet;
+
+pub const CPU: i64 = 1_000_000_000;
+
+/// Gives a service an owner, and its tasks so many processors and GiB as their reservation and their limit.
+pub fn owned(mut spec: ServiceSpec, owner: &str, cpus: i64, gibibytes: i64) -> ServiceSpec {
+    let size =
+        TaskResources { nano_cpus: cpus * CPU, memory_bytes: gibibytes << 30, ..TaskResources::default() };
+    spec.task_template.resources.limits = Some(size.clone());
+    spec.task_template.resources.reservations = Some(size);
+    spec.labels.extend((!owner.is_empty()).then(|| (OWNER_LABEL.to_owned(), owner.to_owned())));
+    spec
+}
+
+/// Reads `cpu=2|weight=3`.
+pub fn settings_of(text: &str) -> settings::Settings {
+    text.split('|')
+        .filter_map(|one| one.split_once('='))
+        .map(|(key, value)| (key.into(), value.into()))
+        .collect()
+}
+
+impl World {
+    /// Creates or replaces a quota or a window.
+    pub fn set(&mut self, kind: &str, name: &str, text: &str) {
+        let spec = settings::config(kind, name, &settings_of(text));
+        let spec = validate::config_spec(&State::default(), spec, None).expect("good settings");
+        let id = ConfigId::parse(&format!("{}-{name}", kind.len())).expect("an id");
+        self.apply(&[Change::force(Object::Config(Box::new(Config { id, spec, ..Config::default() })))]);
+    }
+
+    pub fn quota(&mut self, owner: &str, text: &str) {
+        self.set(team::KIND, owner, text);
+    }
+
+    /// The processors that count in an owner's quota.
+    pub fn used(&self, owner: &str) -> i64 {
+        team::standing(&self.state, owner).map_or(0, |standing| standing.used.nano_cpus / CPU)
+    }
+
+    /// Creates a job whose shards take one processor each and never end, and starts it.
+    pub fn batch(&mut self, name: &str, owner: &str, settings: &str) -> ServiceId {
+        let id = self.create(owned(runs::spec(name, "endless", settings), owner, 1, 0));
+        self.apply(&job::act(&self.state, name, JobAction::Run, self.now).expect("a run").0);
+        id
+    }
+
+    /// The ids of the tasks of a service that run.
+    pub fn runners(&self, id: &ServiceId) -> Vec<TaskId> {
+        self.running(id).iter().map(|task| task.id.clone()).collect()
+    }
+
+    /// What the waiting tasks of a service say.
+    pub fn reasons(&self, id: &ServiceId) -> Vec<String> {
+        let waiting = self.state.tasks_of_service(id).filter(|task| task.status.state == TaskState::Pending);
+        waiting.map(|task| task.status.err.clone()).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+}
+
+const OWNERS: [(&str, i64); 3] = [("a", 5), ("b", 8), ("c", 12)];
+
+/// One random act of an owner or of the operator.
+fn act(world: &mut World, dice: &mut Dice, round: usize) {
+    let (owner, _) = OWNERS[dice.roll(3) as usize];
+    let (number, name) = (1 + dice.roll(4) as usize, format!("x{round}"));
+    let own = world.state.service_named(owner).map(|service| service.id.clone()).expect("its service");
+    match dice.roll(12) {
+        0 if world.state.open_runs().count() < 6 => drop(world.batch(&name, owner, "shards=6|timeout=50s")),
+        1 => drop(launch(world, owner, Some(number), vec![task(&name, "short", 1)])),
+        2 => drop(launch(world, owner, None, vec![task(&name, "short", 2)])),
+        3 => world.update(&own, |spec| set_image(spec, &format!("app:{round}"))),
+        4 => world.update(&own, |spec| spec.mode = ServiceMode::Replicated { replicas: dice.roll(4) }),
+        5 if dice.roll(3) == 0 => world.lose(number),
+        6 | 7 => world.regain(number),
+        8 if dice.roll(3) == 0 => {
+            let (start, node) = (world.now + jiff::SignedDuration::from_secs(6), node(number));
+            world.set(
+                maintenance::KIND,
+                "w",
+                &format!("nodes={node}|schedule={start}|duration=9s|drain=2s|pause=2s"),
+            );
+        }
+        _ => {}
+    }
+}
+
+/// The processors of an owner's tasks that are meant to run. A task and its replacement count once.
+fn counted(world: &World, owner: &str) -> i64 {
+    let holds = |state| (TaskState::Assigned..=TaskState::Running).contains(&state);
+    let tasks =
+        world.state.tasks().iter().filter(|task| task.spec.owner == owner && holds(task.status.state));
+    let slots = tasks
+        .filter(|task| task.desired_state <= TaskState::Complete)
+        .map(|task| (&task.service_id, task.slot, task.spec.reserved().map_or(0, |has| has.nano_cpus / CPU)));
+    slots.collect::<BTreeSet<_>>().into_iter().map(|(.., cpus)| cpus).sum()
+}
+
+#[test]
+fn no_owner_gets_beyond_its_quota_whatever_happens() {
+    for seed in 0..seeds().div_ceil(3) {
+        let (mut world, mut dice) = (World::new(4), Dice(seed));
+        world.short.insert("short".into());
+        for (owner, cpus) in OWNERS {
+            world.quota(owner, &format!("cpu={cpus}|weight={}", 1 + dice.roll(3)));
+            let mut spec = owned(replicated(owner, 2), owner, 1, 0);
+            let order = if dice.roll(2) == 0 { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst };
+            spec.update_config = Some(UpdateConfig { order: Some(order), ..UpdateConfig::default() });
+            world.create(spec);
+        }
+        for round in 0..200 {
+            act(&mut world, &mut dice, round);
+            world.step();
+            for (owner, cpus) in OWNERS {
+                assert!(counted(&world, owner) <= cpus, "seed {seed}, {owner}:\n{}", world.table());
+            }
+        }
+        // A manager that starts from a snapshot counts the same.
+        let read: State = serde_json::from_value(serde_json::json!(world.state)).expect("a snapshot");
+        assert_eq!(team::standings(&read), team::standings(&world.state), "seed {seed}");
+    }
+}
