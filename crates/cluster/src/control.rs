@@ -45,6 +45,7 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
         }
         Request::RemoveService { id } => services::remove(manager, &id).await,
         Request::Job { name, action } => services::act(manager, &name, action).await,
+        Request::Launch(wanted) => services::launch(manager, &wanted).await,
         Request::UpdateNode { id, version, spec } => nodes::update(manager, &id, version, spec).await,
         Request::RemoveNode { id, force } => nodes::remove(manager, &id, force).await,
         Request::CreateNetwork { spec } => networks::create(manager, *spec).await,

@@ -10,7 +10,7 @@ use crate::host::Host;
 use crate::job_trace;
 use crate::panel::Access;
 use crate::pull::Puller;
-use crate::routes::Locks;
+use crate::routes::{Locks, Subscriptions};
 use crate::settings::Settings;
 use futures_util::{StreamExt, stream};
 use gantry_cluster::{Cluster, LocalNodeState};
@@ -98,6 +98,8 @@ pub struct Daemon {
     pub panel: Access,
     /// Who changes which application.
     pub applications: Locks,
+    /// The outside schedulers that have subscribed here.
+    pub schedulers: Subscriptions,
     /// Number of clients that are following events.
     pub listeners: Arc<AtomicI64>,
 }

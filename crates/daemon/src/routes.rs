@@ -16,15 +16,19 @@ mod history;
 mod hosts;
 mod images;
 mod jobs;
+mod maintenance;
 mod migration;
 mod moves;
 mod networks;
 mod nodes;
 mod panel;
 mod plugins;
+mod quotas;
 mod registry;
+mod schedulers;
 mod secrets;
 mod services;
+mod settings;
 mod swarm;
 mod system;
 mod tasks;
@@ -32,6 +36,7 @@ mod unsupported;
 mod volumes;
 
 pub use applications::Locks;
+pub use schedulers::Subscriptions;
 
 use crate::daemon::Daemon;
 use crate::http::ApiError;
@@ -66,6 +71,9 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(moves::routes())
         .merge(jobs::routes())
         .merge(classes::routes())
+        .merge(quotas::routes())
+        .merge(maintenance::routes())
+        .merge(schedulers::routes())
         .merge(faults::routes())
         .merge(hosts::routes())
         .merge(secrets::routes())

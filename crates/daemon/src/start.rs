@@ -329,6 +329,7 @@ async fn open(
         collector: Collector::default(),
         panel,
         applications: crate::routes::Locks::default(),
+        schedulers: crate::routes::Subscriptions::default(),
         listeners,
     };
     Ok(Arc::new(daemon))

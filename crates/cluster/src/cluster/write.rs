@@ -12,6 +12,7 @@ use gantry_model::secret::DataSpec;
 use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::swarm::SwarmSpec;
 use gantry_planner::find;
+use gantry_planner::offer::Launch;
 
 fn unexpected() -> Error {
     Error::internal("the leader answered another request than this one")
@@ -97,6 +98,16 @@ impl Cluster {
             Reply::Runs(runs) => Ok(runs),
             _ => Err(unexpected()),
         }
+    }
+
+    /// Takes the tasks of an outside scheduler: all of them, or none.
+    pub async fn launch(&self, wanted: Launch) -> Result<()> {
+        self.write(Request::Launch(Box::new(wanted))).await.map(drop)
+    }
+
+    /// Fails unless a leader with a majority answers.
+    pub async fn reach_leader(&self) -> Result<()> {
+        self.write(Request::Read).await.map(drop)
     }
 
     /// Changes the specification of a node: labels, availability, role.

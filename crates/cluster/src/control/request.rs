@@ -11,6 +11,7 @@ use gantry_model::secret::DataSpec;
 use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::swarm::SwarmSpec;
 use gantry_model::task::Task;
+use gantry_planner::offer::Launch;
 use serde::{Deserialize, Serialize};
 
 /// A write.
@@ -44,6 +45,7 @@ pub enum Request {
         name: String,
         action: JobAction,
     },
+    Launch(Box<Launch>),
     UpdateNode {
         id: NodeId,
         version: Version,

@@ -2,12 +2,13 @@
 
 use super::request::{RegistryAuthFrom, Reply, Rollback};
 use super::{commit, random};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::manager::Manager;
 use gantry_model::id::ServiceId;
 use gantry_model::job::{JobAction, is_job};
 use gantry_model::service::{Service, ServiceSpec, Version};
-use gantry_planner::{Change, Object, ObjectRef, edit, find, job, validate};
+use gantry_planner::offer::{self, Launch};
+use gantry_planner::{Change, Ids, Object, ObjectRef, edit, find, job, validate};
 
 /// Creates a service.
 pub async fn create(manager: &Manager, spec: ServiceSpec, trace: String) -> Result<Reply> {
@@ -84,6 +85,13 @@ pub async fn remove(manager: &Manager, id: &ServiceId) -> Result<Reply> {
         Ok((vec![Change::delete(ObjectRef::Service(service.id.clone()))], Reply::Done))
     })
     .await
+}
+
+/// Takes the tasks of an outside scheduler.
+pub async fn launch(manager: &Manager, wanted: &Launch) -> Result<Reply> {
+    let seed = crate::identity::random().map_err(|e| Error::trouble("make ids", &e))?;
+    super::change(manager, |state| offer::launch(state, wanted, manager.store.now(), &mut Ids::new(seed)))
+        .await
 }
 
 /// Starts, stops, pauses or resumes a job.

@@ -97,7 +97,7 @@ fn run_event(Changed { before, now }: Changed<'_, Run>) -> Option<ClusterEvent> 
 fn node_changes(old: &Node, new: &Node) -> Option<Differences> {
     let mut changes = Differences::default();
     let (a, b) = (&old.spec, &new.spec);
-    changes.add("availability", Some(a.availability), Some(b.availability));
+    changes.add("availability", Some(old.availability()), Some(new.availability()));
     changes.add("role", Some(a.role), Some(b.role));
     changes.add("state", Some(old.status.state), Some(new.status.state));
     (a != b || !changes.0.is_empty()).then_some(changes)

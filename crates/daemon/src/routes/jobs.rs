@@ -40,7 +40,7 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/gantry/schedule", get(try_schedule))
 }
 
-fn refused(error: Invalid) -> ApiError {
+pub(super) fn refused(error: Invalid) -> ApiError {
     gantry_cluster::Error::from(error).into()
 }
 

@@ -53,10 +53,11 @@ fn matches(filters: &Filters, node: &Node) -> bool {
         && labels("node.label", &node.spec.labels)
 }
 
-/// Docker's client does not show unknown fields. So the status message also mentions broken paths.
+/// Docker's client does not show unknown fields. So the status message also mentions maintenance and broken paths.
 fn shown(mut node: Node) -> Node {
     if node.status.message.is_empty() {
-        let details: Vec<&str> = node.paths.iter().map(|path| path.detail.as_str()).collect();
+        let paths = node.paths.iter().map(|path| path.detail.clone());
+        let details: Vec<String> = node.maintenance.iter().map(ToString::to_string).chain(paths).collect();
         node.status.message = details.join("; ");
     }
     node

@@ -18,7 +18,7 @@ use gantry_model::container::Log;
 use gantry_model::front::{self, FrontService};
 use gantry_model::service::LogDriver;
 use gantry_model::service::{Service, ServiceSpec, TaskRestartPolicy, UpdateConfig};
-use gantry_model::{function, job};
+use gantry_model::{function, job, team};
 use gantry_planner::status::service_status;
 use http::StatusCode;
 use serde_json::json;
@@ -90,11 +90,17 @@ fn take_auth(spec: &mut ServiceSpec, call: &Call) {
     }
 }
 
+/// Makes a client's specification of a new service ready for the leader.
+pub(super) async fn prepare(daemon: &Daemon, call: &Call, spec: &mut ServiceSpec) -> Result<(), ApiError> {
+    clean(spec);
+    check_host(daemon, spec)?;
+    ports::settle(daemon, spec, None).await?;
+    take_auth(spec, call);
+    Ok(())
+}
+
 async fn create(daemon: Shared, call: Call, Heard(mut spec, mut ignored): Heard<ServiceSpec>) -> Reply {
-    clean(&mut spec);
-    check_host(&daemon, &spec)?;
-    ports::settle(&daemon, &mut spec, None).await?;
-    take_auth(&mut spec, &call);
+    prepare(&daemon, &call, &mut spec).await?;
     ignored.extend(without_effect(&spec));
     ignored.extend(front_complaints(&daemon, &spec));
     let named = !spec.name.is_empty();
@@ -151,6 +157,7 @@ fn front_complaints(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
             && !function::is_label(key)
             && !gantry_model::handover::is_label(key)
             && !key.starts_with(job::PREFIX)
+            && ![team::OWNER_LABEL, team::SCHEDULER_LABEL].contains(&key.as_str())
             && ![job::SINGLETON_LABEL, gantry_model::class::LABEL, gantry_model::fault::EXEMPT_LABEL]
                 .contains(&key.as_str())
     };
