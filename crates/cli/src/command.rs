@@ -15,6 +15,7 @@ pub mod fault;
 pub mod image;
 pub mod inspect;
 pub mod job;
+pub mod maintenance;
 pub mod manual;
 pub mod migrate;
 pub mod move_task;
@@ -25,7 +26,9 @@ pub mod playground;
 pub mod plugin;
 pub mod prompt;
 pub mod prune;
+pub mod quota;
 pub mod service;
+pub mod settings;
 pub mod swarm;
 pub mod system;
 pub mod volume;
@@ -119,6 +122,12 @@ pub enum Command {
     /// Manage quality classes: what services are promised of network, disk, processors and memory
     #[command(subcommand)]
     Class(class::Class),
+    /// Manage quotas: what the services of each owner may take, and their shares of a full cluster
+    #[command(subcommand)]
+    Quota(quota::Quota),
+    /// Manage maintenance windows: times in which nodes are drained
+    #[command(subcommand)]
+    Maintenance(maintenance::Maintenance),
     /// Cause faults on purpose, and see what they do
     #[command(subcommand)]
     Fault(fault::Fault),
@@ -236,6 +245,8 @@ impl Command {
             Command::Swarm(command) => command.run(context).await,
             Command::Node(command) => command.run(context).await,
             Command::Class(command) => command.run(context).await,
+            Command::Quota(command) => command.run(context).await,
+            Command::Maintenance(command) => command.run(context).await,
             Command::Fault(command) => command.run(context).await,
             Command::Job(command) => command.run(context).await,
             Command::Service(command) => command.run(context).await,

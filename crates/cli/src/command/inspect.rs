@@ -65,6 +65,10 @@ pub enum Kind {
     Job,
     /// Quality class.
     Class,
+    /// Owner with its quota.
+    Quota,
+    /// Maintenance window.
+    Maintenance,
     /// Fault on purpose.
     Fault,
     /// Task of the cluster.
@@ -109,6 +113,8 @@ pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) ->
         Kind::Service => Call::get(format!("/services/{}", segment(name))),
         Kind::Job => Call::get(super::job::path(name, "")),
         Kind::Class => Call::get(super::class::path(name)),
+        Kind::Quota => Call::get(super::quota::QUOTAS.path(name)),
+        Kind::Maintenance => Call::get(super::maintenance::WINDOWS.path(name)),
         Kind::Fault => Call::get(super::fault::path(name, "")),
         Kind::Task => Call::get(format!("/tasks/{}", segment(name))),
         Kind::Secret => Call::get(format!("/secrets/{}", segment(name))),

@@ -91,7 +91,7 @@ async fn find_run(job: &str, run: &str, context: &Context) -> Result<Run> {
 }
 
 /// A time on the clocks of a job's zone.
-fn local(time: Option<Timestamp>, zone: &str) -> String {
+pub(super) fn local(time: Option<Timestamp>, zone: &str) -> String {
     let zone = TimeZone::get(zone).unwrap_or(TimeZone::UTC);
     time.map(|time| time.to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M:%S %Z").to_string())
         .unwrap_or_default()

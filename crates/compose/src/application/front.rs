@@ -50,6 +50,7 @@ pub fn labels(subject: &Subject<'_>, notes: &mut Notes) -> BTreeMap<String, Stri
             ("schedule" | "singleton", _) => add(job_label(key), key, node),
             ("job" | "faults", _) => {}
             ("class", _) => add(gantry_model::class::LABEL.to_owned(), key, node),
+            ("owner", _) => add(gantry_model::team::OWNER_LABEL.to_owned(), key, node),
             ("function", _) => add(function::LABEL.to_owned(), key, node),
             _ => add(format!("gantry.http.{key}"), key, node),
         }
@@ -78,7 +79,7 @@ pub fn check(subject: &Subject<'_>, spec: &ServiceSpec, notes: &mut Notes) {
     };
     let has = |key: &str| all_labels(spec).any(|(label, _)| label.strip_prefix("gantry.http.") == Some(key));
     for (key, _) in entries.iter().filter(|(key, _)| has(key.as_ref()) && !has("host")) {
-        let why = "without a host there are only schedule, singleton, job, autoscale, function, class, faults, sockets and handover; the other settings of a job stand below job";
+        let why = "without a host there are only schedule, singleton, job, autoscale, function, class, owner, faults, sockets and handover; the other settings of a job stand below job";
         notes.refuse(subject.path(&format!("{KEY}.{key}")), why);
     }
 }

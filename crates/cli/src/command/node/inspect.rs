@@ -1,7 +1,7 @@
 //! `gantry node inspect`
 
 use crate::command::inspect::{self, Kind, Typed};
-use crate::command::node::list::capital;
+use crate::command::node::list::{availability, capital};
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::At;
@@ -33,7 +33,11 @@ fn pretty(node: &Value) -> String {
     line("Joined at", units::precise_stamp(node.text("CreatedAt")));
     line("Status", String::new());
     line(" State", capital(node.text("Status.State")));
-    line(" Availability", capital(node.text("Spec.Availability")));
+    line(" Availability", availability(node));
+    if let planned @ Value::Object(_) = node.at("GantryMaintenance") {
+        let [window, start, end] = ["Window", "Start", "End"].map(|key| planned.text(key));
+        line(" Maintenance", format!("{window}, from {start} to {end}"));
+    }
     line(" Address", node.text("Status.Addr").to_owned());
     if !node.at("ManagerStatus").is_null() {
         line("Manager Status", String::new());

@@ -75,7 +75,7 @@ fn list(nodes: &Value, own: &str) -> List {
             ("Self", is_own.to_string()),
             ("Hostname", node.text("Description.Hostname").to_owned()),
             ("Status", capital(node.text("Status.State"))),
-            ("Availability", capital(node.text("Spec.Availability"))),
+            ("Availability", availability(node)),
             ("ManagerStatus", manager),
             ("EngineVersion", node.text("Description.Engine.EngineVersion").to_owned()),
             (
@@ -88,6 +88,16 @@ fn list(nodes: &Value, own: &str) -> List {
         ]);
     }
     list
+}
+
+/// Whether a node takes tasks, and whether that is because of a maintenance window.
+pub fn availability(node: &Value) -> String {
+    match (node.text("Spec.Availability"), node.text("GantryMaintenance.Availability")) {
+        ("active", planned @ ("pause" | "drain")) | ("pause", planned @ "drain") => {
+            format!("{} (maintenance)", capital(planned))
+        }
+        (set, _) => capital(set),
+    }
 }
 
 /// The word with a capital first letter.

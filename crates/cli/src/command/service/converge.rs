@@ -1,6 +1,7 @@
 //! Waiting for a service: the progress of its tasks, until all of them run and have kept running.
 
 use crate::client::{Call, Query, segment};
+use crate::command::node::list::availability;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::At;
@@ -152,8 +153,7 @@ async fn read(service: &Value, context: &Context) -> Result<Progress> {
     let global = !mode.at("Global").is_null() || !mode.at("GlobalJob").is_null();
     let up: Vec<String> = if global {
         let nodes: Value = context.client.get("/nodes").await?;
-        let usable =
-            |n: &&Value| n.text("Status.State") == "ready" && n.text("Spec.Availability") == "active";
+        let usable = |n: &&Value| n.text("Status.State") == "ready" && availability(n) == "Active";
         nodes.list("").iter().filter(usable).map(|n| n.text("ID").to_owned()).collect()
     } else {
         Vec::new()
