@@ -1,0 +1,159 @@
+//! The interface for the schedulers of others, by hand and with the example.
+
+use crate::{has, shows};
+use acceptance::cluster::SOON;
+use acceptance::http::{self, Reply};
+use acceptance::nodes::{IMAGE, Nodes};
+use acceptance::suite::Case;
+use acceptance::wait;
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::UnixStream;
+use std::process::{Child, Command, Stdio};
+use std::time::Instant;
+
+pub const CASES: &[Case<Nodes>] = &[
+    ("a scheduler gets offers within its quota, launches and kills, and hears of it at any manager", by_hand),
+    ("the example places a batch while another scheduler hoards offers, and while the leader dies", example),
+];
+const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/scheduler.py");
+
+/// The events of a subscription.
+struct Events(BufReader<UnixStream>);
+
+impl Events {
+    fn of(nodes: &Nodes, number: usize, scheduler: &str, wish: &Value) -> Self {
+        let mut stream = UnixStream::connect(nodes.docker(number).socket()).expect("the socket");
+        stream.set_read_timeout(Some(SOON)).expect("a time limit");
+        let (body, kind) = (wish.to_string(), "Content-Type: application/json");
+        // An answer to HTTP/1.0 has no chunks.
+        let head = format!("POST /gantry/schedulers/{scheduler}/subscribe HTTP/1.0\r\n{kind}");
+        write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("a request");
+        Self(BufReader::new(stream))
+    }
+
+    /// The next event that has these fields.
+    fn next(&mut self, fields: Value) -> Value {
+        let (began, mut passed) = (Instant::now(), Vec::new());
+        for line in (&mut self.0).lines().map_while(Result::ok).take_while(|_| began.elapsed() < SOON) {
+            let event: Value = serde_json::from_str(&line).unwrap_or_default();
+            if fields.as_object().into_iter().flatten().all(|(key, value)| event[key] == *value) {
+                return event;
+            }
+            passed.push(line);
+        }
+        panic!("no event has {fields}: {passed:#?}");
+    }
+}
+
+fn ask(nodes: &Nodes, number: usize, method: &str, path: &str, body: Value) -> Reply {
+    http::request(
+        nodes.docker(number).socket(),
+        method,
+        &format!("/gantry/schedulers/own/{path}"),
+        &body.to_string(),
+    )
+}
+
+fn task(name: &str, megabytes: i64, command: &[&str]) -> Value {
+    let resources = json!({"Reservations": {"MemoryBytes": megabytes << 20}});
+    let container = json!({"Image": IMAGE, "Command": command});
+    json!({"Name": name, "TaskTemplate": {"ContainerSpec": container, "Resources": resources}})
+}
+
+fn by_hand(nodes: &Nodes) {
+    nodes.cli(1).ok("quota create lab --memory 100m");
+    nodes.docker(1).ok("node update --label-add gantry.owner=lab node3");
+    let (wish, offer) = (json!({"Owner": "lab"}), json!({"Type": "offer"}));
+    let mut events = Events::of(nodes, 2, "own", &wish);
+    let first = events.next(offer.clone());
+    assert_eq!(
+        json!([first["Hostname"], first["Reserved"], first["MemoryBytes"]]),
+        json!(["node3", true, 100 << 20])
+    );
+    assert_eq!(
+        ask(nodes, 2, "POST", "decline", json!({"Offer": first["ID"], "RefuseSeconds": 3600})).status,
+        204
+    );
+    let accept = |offer: &Value, tasks: Value| {
+        ask(nodes, 2, "POST", "accept", json!({"Offer": offer["ID"], "Tasks": tasks}))
+    };
+    let tasks =
+        json!([task("long", 50, &["/sample-server"]), task("bad", 50, &["/sample-server", "exit", "3"])]);
+    assert_eq!(accept(&first, tasks.clone()).status, 409);
+    let greedy = accept(&events.next(offer.clone()), json!([task("a", 60, &[]), task("b", 60, &[])]));
+    has(&greedy.body, &["the quota of lab for memory is 100MiB: the tasks ask for 120MiB"]);
+
+    let good = events.next(offer);
+    assert_ne!(good["Hostname"], "node3");
+    assert_eq!(accept(&good, tasks).status, 201);
+    events.next(json!({"Name": "bad", "State": "failed", "ExitCode": 3, "NodeID": good["NodeID"]}));
+    assert_eq!(ask(nodes, 1, "DELETE", "tasks/long", json!({})).status, 409);
+
+    let mut elsewhere = Events::of(nodes, 3, "own", &wish);
+    let known = elsewhere.next(json!({"Type": "subscribed"}));
+    assert_eq!(json!([known["Tasks"][0]["State"], known["Tasks"][1]["Name"]]), json!(["failed", "long"]));
+    assert_eq!(ask(nodes, 1, "POST", "tasks/long/kill", json!({})).status, 204);
+    elsewhere.next(json!({"Name": "long", "State": "killed"}));
+    assert_eq!(ask(nodes, 1, "DELETE", "tasks/bad", json!({})).status, 204);
+    assert_eq!(ask(nodes, 3, "GET", "tasks/bad", json!({})).status, 404);
+
+    Events::of(nodes, 2, "own", &wish).next(json!({"Type": "subscribed"}));
+    has(&events.next(json!({"Type": "error"})).to_string(), &["has subscribed again"]);
+}
+
+/// A scheduler that ends with the case.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ended = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+fn example(nodes: &Nodes) {
+    assert!(std::fs::read_to_string(EXAMPLE).expect("the example").lines().count() <= 100);
+    let leads = |number: &usize| {
+        nodes.docker(*number).get("nodes/self").is_ok_and(|own| own["ManagerStatus"]["Leader"] == true)
+    };
+    let leader = wait::until("a node leads", SOON, || (1..=3).find(leads).ok_or_else(String::new));
+    let other = leader % 3 + 1;
+    // The leader's daemon is away for a while, so it could not report the ends of tasks.
+    nodes.docker(1).ok(&format!("node update --availability pause node{leader}"));
+    nodes.cli(1).ok("quota create lab --cpu 0.5");
+    let mut hoarder = Events::of(nodes, other, "hoarder", &json!({}));
+    hoarder.next(json!({"Type": "offer"}));
+
+    // Two parts fit into the quota. The first two wait for the test, so the batch is under way when the leader dies.
+    let script = "[ $PART -gt 1 ] || until [ -e /go ]; do sleep 0.1; done";
+    let mut command = Command::new("/usr/bin/python3");
+    command.arg(EXAMPLE).stdout(Stdio::piped()).stderr(Stdio::piped());
+    for number in [leader, other] {
+        command.arg("--socket").arg(nodes.docker(number).socket());
+    }
+    command.args(["--owner", "lab", "--count", "6", IMAGE, "sh", "-c", script]);
+    let mut scheduler = Running(command.spawn().expect("python3"));
+    let containers = || {
+        let of = |number: usize| (number, nodes.docker(number).ok("ps -q"));
+        let lists: Vec<(usize, String)> = (1..=3).filter(|number| *number != leader).map(of).collect();
+        let ids = lists.iter().flat_map(|(number, ids)| ids.lines().map(|id| (*number, id.to_owned())));
+        ids.collect::<Vec<_>>()
+    };
+    wait::until("two parts run", SOON, || wait::that(containers().len() == 2, "they do not"));
+    shows(nodes, "quota ls --format {{.CPU}}", &["0.5 / 0.5"]);
+
+    nodes.kill_daemon(leader);
+    wait::until("the batch has ended", SOON * 3, || {
+        for (number, container) in containers() {
+            // The container may end before the command has.
+            nodes.docker(number).try_run(["exec", &container, "sh", "-c", ": > /go"]);
+        }
+        wait::that(matches!(scheduler.0.try_wait(), Ok(Some(_))), "it goes on")
+    });
+    let output = wait::finish(&mut scheduler.0).expect("its end");
+    nodes.start_daemon(leader);
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    has(&said, &["part 0 is finished", "6 of 6 parts have finished"]);
+    assert!(output.status.success(), "{said}");
+    assert_eq!(nodes.docker(other).list("gantry/schedulers/batch/tasks"), Ok(Vec::new()));
+}
