@@ -19,6 +19,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-network", &["model", "linux", "helper", "plugin"]),
     ("gantry-router", &["model", "helper"]),
     ("gantry-images", &["model", "linux", "database"]),
+    ("gantry-s3", &["model"]),
     ("gantry-api", &["model"]),
     ("gantry-planner", &["model"]),
     ("gantry-dockerfile", &["model"]),
@@ -30,7 +31,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &["model", "api", "linux", "database", "runtime", "network", "images", "plugin", "logging"],
     ),
     ("gantry-builder", &["model", "dockerfile", "linux", "images", "engine"]),
-    ("gantry-registry", &["model", "images"]),
+    ("gantry-registry", &["model", "images", "s3"]),
     ("gantry-cluster", &["model", "planner"]),
     (
         "gantry-migration",
@@ -50,6 +51,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "logging",
             "engine",
             "registry",
+            "s3",
             "cluster",
             "builder",
             "dockerfile",
@@ -62,7 +64,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     // cli needs linux for terminals, doctor and playground, and dockerfile for .dockerignore.
-    ("gantry-cli", &["model", "api", "linux", "dockerfile", "compose"]),
+    ("gantry-cli", &["model", "api", "linux", "dockerfile", "compose", "s3"]),
     ("gantry", &["cli", "daemon", "network"]),
 ];
 

@@ -1,0 +1,201 @@
+//! An address names a place in a bucket, and may say how to reach it: `s3://BUCKET/KEY?endpoint=URL&region=NAME`.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use http::Uri;
+use percent_encoding::percent_decode_str;
+
+/// S3 refuses smaller parts, except the last one.
+const SMALLEST_PART: u64 = 5 << 20;
+/// Parts grow to 32 times their first size, and S3 refuses those above 5 GiB.
+const LARGEST_PART: u64 = 128 << 20;
+
+/// A text that is no address. The messages repeat no values, which could be secrets in the wrong place.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    /// The scheme or the bucket is missing.
+    #[error("an address in S3 has the form s3://BUCKET/KEY")]
+    Form,
+    /// It has a user and a password.
+    #[error(
+        "credentials do not belong into an address: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write ~/.aws/credentials"
+    )]
+    Credentials,
+    /// Servers and proxies would shorten the path.
+    #[error("the key of an address in S3 has an empty part, `.` or `..`")]
+    Key,
+    /// An unknown parameter.
+    #[error(
+        "an address in S3 has no parameter {0:?}: there are endpoint, public-endpoint, region, addressing, ca, credentials-file, profile, part-size, timeout and attempts"
+    )]
+    Parameter(String),
+    /// A wrong value.
+    #[error("the parameter {0} of an address in S3 must be {1}")]
+    Value(String, &'static str),
+}
+
+/// Where a request names its bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Addressing {
+    /// `https://HOST/BUCKET/KEY`
+    Path,
+    /// `https://BUCKET.HOST/KEY`
+    Virtual,
+}
+
+impl Addressing {
+    pub fn parse(text: &str) -> Option<Addressing> {
+        match text {
+            "path" => Some(Addressing::Path),
+            "virtual" => Some(Addressing::Virtual),
+            _ => None,
+        }
+    }
+}
+
+/// A place in a bucket. It never holds a secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Address {
+    text: String,
+    pub(crate) bucket: String,
+    key: String,
+    pub(crate) endpoint: Option<Uri>,
+    pub(crate) public_endpoint: Option<Uri>,
+    pub(crate) region: Option<String>,
+    pub(crate) addressing: Option<Addressing>,
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) credentials_file: Option<PathBuf>,
+    pub(crate) profile: Option<String>,
+    pub(crate) part_size: u64,
+    pub(crate) timeout: Duration,
+    pub(crate) attempts: u32,
+}
+
+impl Address {
+    /// Reads `s3://BUCKET[/KEY][?NAME=VALUE&…]`. The key is taken as it is, as the AWS tools do.
+    pub fn parse(text: &str) -> Result<Address, AddressError> {
+        let rest = text.strip_prefix("s3://").ok_or(AddressError::Form)?;
+        let (place, parameters) = rest.split_once('?').unwrap_or((rest, ""));
+        let (bucket, key) = place.split_once('/').unwrap_or((place, ""));
+        if bucket.contains(['@', ':']) {
+            return Err(AddressError::Credentials);
+        }
+        if bucket.is_empty() || !bucket.bytes().all(|b| b.is_ascii_alphanumeric() || b".-_".contains(&b)) {
+            return Err(AddressError::Form);
+        }
+        if key.split_terminator('/').any(|part| matches!(part, "" | "." | "..")) {
+            return Err(AddressError::Key);
+        }
+        let mut address = Address {
+            text: text.to_owned(),
+            bucket: bucket.to_owned(),
+            key: key.to_owned(),
+            endpoint: None,
+            public_endpoint: None,
+            region: None,
+            addressing: None,
+            ca: None,
+            credentials_file: None,
+            profile: None,
+            part_size: 16 << 20,
+            timeout: Duration::from_secs(20),
+            attempts: 8,
+        };
+        for parameter in parameters.split('&').filter(|parameter| !parameter.is_empty()) {
+            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+            address.set(name, &percent_decode_str(value).decode_utf8_lossy())?;
+        }
+        Ok(address)
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<(), AddressError> {
+        let wrong = |expected| AddressError::Value(name.to_owned(), expected);
+        let url = || endpoint(value).ok_or_else(|| wrong("http://HOST[:PORT] or https://HOST[:PORT]"));
+        match name {
+            "endpoint" => self.endpoint = Some(url()?),
+            "public-endpoint" => self.public_endpoint = Some(url()?),
+            "region" => self.region = Some(value.to_owned()),
+            "addressing" => {
+                self.addressing = Some(Addressing::parse(value).ok_or_else(|| wrong("path or virtual"))?);
+            }
+            "ca" => self.ca = Some(value.into()),
+            "credentials-file" => self.credentials_file = Some(value.into()),
+            "profile" => self.profile = Some(value.to_owned()),
+            "part-size" => {
+                let size = gantry_model::size::parse(value).ok();
+                let size = size.filter(|size| (SMALLEST_PART..=LARGEST_PART).contains(size));
+                self.part_size = size.ok_or_else(|| wrong("a size from 5m to 128m"))?;
+            }
+            "timeout" => {
+                let time = gantry_model::duration::parse(value).ok().filter(|time| !time.is_zero());
+                self.timeout = time.ok_or_else(|| wrong("a duration such as 20s"))?;
+            }
+            "attempts" => {
+                let count = value.parse().ok().filter(|count| *count > 0);
+                self.attempts = count.ok_or_else(|| wrong("a number from 1"))?;
+            }
+            _ => return Err(AddressError::Parameter(name.to_owned())),
+        }
+        Ok(())
+    }
+
+    /// What follows the bucket; it may be empty.
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// The address as it was written, with its parameters.
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+}
+
+/// Without the parameters.
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.text.split('?').next().unwrap_or_default())
+    }
+}
+
+/// Reads the address of a server. It may have a path.
+pub(crate) fn endpoint(text: &str) -> Option<Uri> {
+    let uri: Uri = text.parse().ok()?;
+    let is_plain = !uri.authority()?.as_str().contains('@') && uri.query().is_none();
+    (is_plain && matches!(uri.scheme_str()?, "http" | "https")).then_some(uri)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_has_bucket_key_and_parameters() {
+        let address = Address::parse("s3://b/a b/%41?endpoint=http://h:9000&part-size=8m&ca=%2Fca").unwrap();
+        assert_eq!((address.bucket.as_str(), address.key()), ("b", "a b/%41"));
+        assert_eq!((address.part_size, address.ca.clone()), (8 << 20, Some("/ca".into())));
+        assert_eq!(address.to_string(), "s3://b/a b/%41");
+        assert_eq!(Address::parse("s3://b").unwrap().key(), "");
+        assert_eq!(Address::parse("s3://b/folder/").unwrap().key(), "folder/");
+    }
+
+    #[test]
+    fn wrong_addresses_are_refused_without_their_secrets() {
+        for wrong in [
+            "b/geheim",
+            "s3:///geheim",
+            "s3://anna:geheim@b/k",
+            "s3://anna:geheim/more@b/k",
+            "s3://b/k?secret=geheim",
+            "s3://b/k?endpoint=https://anna:geheim@h",
+            "s3://b/../geheim",
+            "s3://b/a//geheim",
+            "s3://b?part-size=1m",
+            "s3://b?attempts=0",
+        ] {
+            let message = Address::parse(wrong).unwrap_err().to_string();
+            assert!(!message.contains("geheim"), "{message}");
+        }
+    }
+}

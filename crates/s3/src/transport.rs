@@ -1,0 +1,378 @@
+//! The transport signs a request, sends it, and repeats it while there is hope.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use http::header::{CONTENT_LENGTH, USER_AGENT};
+use http::{HeaderMap, Response, StatusCode};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use md5::{Digest as _, Md5};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rusty_s3::Method;
+use tokio::sync::{Semaphore, watch};
+
+use crate::address::Address;
+use crate::error::{Cause, Error, Result};
+use crate::settings::{Credentials, Settings, SettingsError, variable};
+use crate::xml;
+
+/// How long a signed request is valid. S3 allows clocks to differ by as much.
+pub const VALIDITY: Duration = Duration::from_secs(15 * 60);
+/// Credentials are looked for again after this time, because temporary ones are replaced in their file.
+const FRESH: Duration = Duration::from_secs(30);
+/// How much of a part is read at a time.
+const PIECE: u64 = 64 << 10;
+/// The most that a connection buffers in each direction.
+const BUFFER: usize = 256 << 10;
+/// So many parts are sent at a time. Each fills the buffer of its connection.
+const PARTS: usize = 16;
+/// The longest answer that is read into memory. A page of a list has a megabyte at most.
+const LONGEST: usize = 16 << 20;
+/// What a signature of version 4 wants encoded in a path.
+const RESERVED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
+
+type Body = UnsyncBoxBody<Bytes, io::Error>;
+
+/// A request's body, which can be sent again.
+#[derive(Clone, Debug)]
+pub(crate) enum Payload {
+    Bytes(Bytes),
+    File { file: Arc<File>, length: u64, md5: [u8; 16] },
+}
+
+/// A request before it is signed.
+#[derive(Debug)]
+pub(crate) struct Request<'a> {
+    /// What it does, for messages.
+    pub act: &'static str,
+    pub method: Method,
+    /// Empty: the bucket itself.
+    pub key: &'a str,
+    pub query: Vec<(&'static str, String)>,
+    pub headers: Vec<(&'static str, String)>,
+    pub payload: Option<Payload>,
+    /// The server copies or joins data before it answers. Then it may report a failure with the status 200.
+    pub is_work: bool,
+}
+
+impl<'a> Request<'a> {
+    pub fn new(act: &'static str, method: Method, key: &'a str) -> Request<'a> {
+        Request { act, method, key, query: Vec::new(), headers: Vec::new(), payload: None, is_work: false }
+    }
+
+    pub fn query(mut self, name: &'static str, value: impl ToString) -> Request<'a> {
+        self.query.push((name, value.to_string()));
+        self.query.sort();
+        self
+    }
+
+    pub fn header(mut self, name: &'static str, value: impl ToString) -> Request<'a> {
+        self.headers.push((name, value.to_string()));
+        self.headers.sort();
+        self
+    }
+
+    /// The signature does not cover the body. It covers the checksum, which the server verifies.
+    pub fn payload(self, payload: Payload) -> Request<'a> {
+        let md5 = match &payload {
+            Payload::Bytes(bytes) => Md5::digest(bytes).into(),
+            Payload::File { md5, .. } => *md5,
+        };
+        Request { payload: Some(payload), ..self }.header("content-md5", STANDARD.encode(md5))
+    }
+
+    pub fn work(self) -> Request<'a> {
+        Request { is_work: true, ..self }
+    }
+}
+
+/// An answer that was read whole.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    pub headers: HeaderMap,
+    pub body: Vec<u8>,
+    /// An earlier attempt got no answer of the server itself, which may still carry it out.
+    pub has_straggler: bool,
+}
+
+/// The way to one bucket. It keeps connections open between requests.
+#[derive(Debug)]
+pub(crate) struct Transport {
+    pub address: Address,
+    /// The turns of parts.
+    parts: Semaphore,
+    settings: Settings,
+    credentials: Mutex<(Credentials, Instant)>,
+    client: Client<HttpsConnector<HttpConnector>, Body>,
+}
+
+impl Transport {
+    pub fn new(address: &Address) -> std::result::Result<Transport, SettingsError> {
+        let settings = Settings::find(address, variable)?;
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        // The time is shared among the addresses of the host, so that a dead one does not take it all.
+        tcp.set_connect_timeout(Some(address.timeout));
+        let tls = HttpsConnectorBuilder::new().with_tls_config(tls(&settings)?);
+        let client = Client::builder(TokioExecutor::new())
+            // Amazon closes a connection after 20 idle seconds.
+            .pool_idle_timeout(Duration::from_secs(15))
+            .pool_timer(TokioTimer::new())
+            .http1_max_buf_size(BUFFER)
+            .build(tls.https_or_http().enable_http1().wrap_connector(tcp));
+        let credentials = Mutex::new((settings.credentials.clone(), Instant::now()));
+        let transport = Transport {
+            address: address.clone(),
+            parts: Semaphore::new(PARTS),
+            settings,
+            credentials,
+            client,
+        };
+        let sample = Request::new("", Method::Get, "");
+        transport.signed(&sample).and(transport.public(&sample)).map_err(|_| SettingsError::Endpoint)?;
+        Ok(transport)
+    }
+
+    fn credentials(&self) -> Credentials {
+        let mut known = self.credentials.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.1.elapsed() > FRESH {
+            match Settings::find(&self.address, variable) {
+                Ok(settings) => known.0 = settings.credentials,
+                Err(error) => tracing::warn!(%error, "the former credentials for S3 stay in use"),
+            }
+            known.1 = Instant::now();
+        }
+        known.0.clone()
+    }
+
+    fn signed(&self, request: &Request<'_>) -> std::result::Result<String, Cause> {
+        self.sign(&self.settings.base, request)
+    }
+
+    /// An address at which anybody can make this request for a while.
+    pub fn public(&self, request: &Request<'_>) -> std::result::Result<String, Cause> {
+        self.sign(&self.settings.public_base, request)
+    }
+
+    fn sign(&self, base: &str, request: &Request<'_>) -> std::result::Result<String, Cause> {
+        let url = format!("{base}{}", encoded(request.key)).parse();
+        let Credentials { key, secret, token } = self.credentials();
+        let url = rusty_s3::signing::sign(
+            &jiff::Timestamp::now(),
+            request.method,
+            url.map_err(connection)?,
+            &key,
+            &secret,
+            token.as_deref(),
+            &self.settings.region,
+            VALIDITY.as_secs(),
+            request.query.iter().map(|(name, value)| (*name, value.as_str())),
+            request.headers.iter().map(|(name, value)| (*name, value.as_str())),
+        );
+        Ok(url.into())
+    }
+
+    pub fn error(&self, act: &'static str, key: &str, cause: Cause) -> Error {
+        let object = format!("s3://{}/{key}", self.address.bucket);
+        Error { act, object, server: self.settings.server.clone(), attempts: 1, cause }
+    }
+
+    /// Sends a request, reads the answer, and repeats both after failures that may pass.
+    pub async fn call(&self, request: &Request<'_>) -> Result<Answer> {
+        let mut attempts = Attempts::default();
+        loop {
+            match self.once(request).await {
+                Ok((headers, body)) => {
+                    return Ok(Answer { headers, body, has_straggler: attempts.silent > 0 });
+                }
+                Err(cause) => attempts.pause(self, self.error(request.act, request.key, cause)).await?,
+            }
+        }
+    }
+
+    async fn once(&self, request: &Request<'_>) -> std::result::Result<(HeaderMap, Vec<u8>), Cause> {
+        // Small blobs do not wait behind large ones, and no turn is held during a pause.
+        let is_large =
+            matches!(request.payload, Some(Payload::File { length, .. }) if length > BUFFER as u64);
+        let _turn = if is_large { self.parts.acquire().await.ok() } else { None };
+        let (head, body) = self.open(request).await?.into_parts();
+        let body = whole(body, self.patience(request)).await?;
+        if request.is_work && xml::read(&body, "Error", |_| Some(())).is_ok() {
+            return Err(refusal(head.status, &head.headers, &body));
+        }
+        Ok((head.headers, body))
+    }
+
+    fn patience(&self, request: &Request<'_>) -> Duration {
+        self.address.timeout.saturating_mul(if request.is_work { 10 } else { 1 })
+    }
+
+    /// One attempt, up to the head of a successful answer.
+    pub async fn open(&self, request: &Request<'_>) -> std::result::Result<Response<Incoming>, Cause> {
+        let (progress, mut moved) = watch::channel(());
+        let (length, body) = body(request.payload.clone(), progress.clone());
+        let mut head = http::Request::builder().method(request.method.to_str()).uri(self.signed(request)?);
+        head = head.header(USER_AGENT, "gantry");
+        if matches!(request.method, Method::Put | Method::Post) {
+            head = head.header(CONTENT_LENGTH, length);
+        }
+        for (name, value) in &request.headers {
+            head = head.header(*name, value);
+        }
+        let mut answer = self.client.request(head.body(body).map_err(connection)?);
+        let patience = self.patience(request);
+        let answer = loop {
+            tokio::select! {
+                biased;
+                answer = &mut answer => break answer.map_err(connection)?,
+                moved = tokio::time::timeout(patience, moved.changed()) => if moved.is_err() {
+                    return Err(Cause::Silent(patience));
+                },
+            }
+        };
+        if answer.status().is_success() {
+            return Ok(answer);
+        }
+        let (head, body) = answer.into_parts();
+        Err(refusal(head.status, &head.headers, &whole(body, patience).await.unwrap_or_default()))
+    }
+}
+
+/// The failed attempts of one operation.
+#[derive(Debug, Default)]
+pub(crate) struct Attempts {
+    failed: u32,
+    silent: u32,
+}
+
+impl Attempts {
+    /// Waits before the next attempt: 0.1 s, 0.2 s, … at most 5 s, with jitter. Gives the error back if there is no next one.
+    pub async fn pause(&mut self, transport: &Transport, error: Error) -> Result<()> {
+        self.failed += 1;
+        let is_silent = matches!(error.cause, Cause::Silent(_));
+        self.silent += u32::from(is_silent || error.status() == Some(StatusCode::GATEWAY_TIMEOUT));
+        // Silence takes long, and whoever waits for us has a limit too. So it counts four times.
+        if !error.cause.is_transient() || self.failed + 3 * self.silent >= transport.address.attempts {
+            return Err(Error { attempts: self.failed, ..error });
+        }
+        tracing::debug!(error = gantry_model::error::chain(&error), "a request to S3 is repeated");
+        let base = Duration::from_millis(50 << self.failed.min(7)).min(Duration::from_secs(5));
+        let jitter = getrandom::u32().unwrap_or_default() % 256;
+        tokio::time::sleep(base + base * jitter / 512).await;
+        Ok(())
+    }
+}
+
+/// A key as a part of an address.
+pub(crate) fn encoded(key: &str) -> String {
+    utf8_percent_encode(key, RESERVED).to_string()
+}
+
+fn tls(settings: &Settings) -> std::result::Result<rustls::ClientConfig, SettingsError> {
+    let mut roots = rustls::RootCertStore::empty();
+    if let Some(path) = &settings.ca {
+        add_authorities(&mut roots, path).map_err(|error| SettingsError::Authorities(path.clone(), error))?;
+    } else if settings.base.starts_with("https:") {
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    }
+    let builder =
+        rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    Ok(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth())
+}
+
+fn add_authorities(
+    roots: &mut rustls::RootCertStore,
+    path: &Path,
+) -> std::result::Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    let all = CertificateDer::pem_file_iter(path)?.collect::<std::result::Result<Vec<_>, _>>()?;
+    match roots.add_parsable_certificates(all) {
+        (0, _) => Err("the file has no certificate".into()),
+        _ => Ok(()),
+    }
+}
+
+/// A body with its length. It reports each piece that the connection takes.
+fn body(payload: Option<Payload>, progress: watch::Sender<()>) -> (u64, Body) {
+    let of =
+        |bytes: Bytes| (bytes.len() as u64, Full::new(bytes).map_err(|never| match never {}).boxed_unsync());
+    let (file, length) = match payload {
+        None => return of(Bytes::new()),
+        Some(Payload::Bytes(bytes)) => return of(bytes),
+        Some(Payload::File { file, length, .. }) => (file, length),
+    };
+    // The file was written a moment ago, so it is read from the kernel's cache, without a thread.
+    let pieces = (0..length).step_by(PIECE as usize).map(move |at| {
+        progress.send_replace(());
+        let mut piece = vec![0; PIECE.min(length - at) as usize];
+        file.read_exact_at(&mut piece, at).map(|()| Bytes::from(piece))
+    });
+    (length, StreamBody::new(futures_util::stream::iter(pieces).map_ok(Frame::data)).boxed_unsync())
+}
+
+/// The next piece of a body; `None` at its end.
+pub(crate) async fn piece(
+    body: &mut Incoming,
+    patience: Duration,
+) -> std::result::Result<Option<Bytes>, Cause> {
+    let frame = tokio::time::timeout(patience, body.frame()).await.map_err(|_| Cause::Silent(patience))?;
+    Ok(frame.transpose().map_err(connection)?.map(|frame| frame.into_data().unwrap_or_default()))
+}
+
+async fn whole(mut body: Incoming, patience: Duration) -> std::result::Result<Vec<u8>, Cause> {
+    let mut content = Vec::new();
+    while let Some(piece) = piece(&mut body, patience).await? {
+        content.extend_from_slice(&piece);
+        if content.len() > LONGEST {
+            return Err(Cause::Protocol(format!("it is longer than {LONGEST} bytes")));
+        }
+    }
+    Ok(content)
+}
+
+fn connection(error: impl std::error::Error + Send + Sync + 'static) -> Cause {
+    let mut next: Option<&(dyn std::error::Error + 'static)> = Some(&error);
+    while let Some(cause) = next {
+        if let Some(tls) = cause.downcast_ref::<rustls::Error>() {
+            return Cause::Tls(tls.clone());
+        }
+        // An I/O error does not name its content as its source.
+        next = match cause.downcast_ref::<io::Error>() {
+            Some(wrapper) => wrapper.get_ref().map(|inner| inner as _),
+            None => cause.source(),
+        };
+    }
+    Cause::Connection(Box::new(error))
+}
+
+/// Only code and message are taken. The rest of such a document may repeat the signed request.
+fn refusal(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Cause {
+    let clean = |text: Option<String>| -> String {
+        text.unwrap_or_default().chars().filter(|c| !c.is_control()).take(300).collect()
+    };
+    let read = xml::read(body, "Error", |node| Some((xml::text(node, "Code"), xml::text(node, "Message"))));
+    let (code, message) = read.unwrap_or_default();
+    let mut message = clean(message);
+    let region = headers.get("x-amz-bucket-region").and_then(|value| value.to_str().ok());
+    if let Some(region) = region.filter(|_| matches!(status.as_u16(), 301 | 307 | 400)) {
+        message.push_str(&format!(" (the bucket is in the region {region})"));
+    }
+    Cause::Refused { status, code: clean(code), message }
+}
