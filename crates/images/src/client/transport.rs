@@ -29,6 +29,16 @@ pub(crate) enum Upload {
     Empty,
     Bytes(Bytes),
     File { path: PathBuf, size: u64, sent: watch::Sender<u64> },
+    Stream { source: Source, size: u64, sent: watch::Sender<u64> },
+}
+
+/// Gives the bytes of a body, for each attempt anew.
+pub(crate) struct Source(pub Box<dyn Fn() -> super::Pieces + Send + Sync>);
+
+impl std::fmt::Debug for Source {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Source")
+    }
 }
 
 type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -38,7 +48,7 @@ impl Upload {
         match self {
             Upload::Empty => 0,
             Upload::Bytes(bytes) => bytes.len() as u64,
-            Upload::File { size, .. } => *size,
+            Upload::File { size, .. } | Upload::Stream { size, .. } => *size,
         }
     }
 
@@ -50,17 +60,21 @@ impl Upload {
             }
             Upload::File { path, sent, .. } => {
                 let file = tokio::fs::File::from_std(File::open(path)?);
-                let sent = sent.clone();
-                sent.send_replace(0);
-                let stream = ReaderStream::with_capacity(file, 128 * 1024).map(move |piece| {
-                    let piece = piece?;
-                    sent.send_modify(|count| *count += piece.len() as u64);
-                    Ok(Frame::data(piece))
-                });
-                Ok(StreamBody::new(stream).boxed_unsync())
+                Ok(counted(ReaderStream::with_capacity(file, 128 * 1024).boxed(), sent.clone()))
             }
+            Upload::Stream { source, sent, .. } => Ok(counted(source.0(), sent.clone())),
         }
     }
+}
+
+fn counted(pieces: super::Pieces, sent: watch::Sender<u64>) -> Body {
+    sent.send_replace(0);
+    let frames = pieces.map(move |piece| {
+        let piece = piece?;
+        sent.send_modify(|count| *count += piece.len() as u64);
+        Ok(Frame::data(piece))
+    });
+    StreamBody::new(frames).boxed_unsync()
 }
 
 /// Sends requests; keeps connections open between them.
@@ -142,7 +156,9 @@ impl Transport {
         }
         let answer = self.client.request(request);
         let answer = match body {
-            Upload::File { sent, .. } => while_moving(self.patience.upload, sent.subscribe(), answer).await,
+            Upload::File { sent, .. } | Upload::Stream { sent, .. } => {
+                while_moving(self.patience.upload, sent.subscribe(), answer).await
+            }
             _ => tokio::time::timeout(self.patience.answer, answer).await.map_err(|_| self.patience.answer),
         };
         let silent = |limit| ClientError::Silent {

@@ -1,0 +1,199 @@
+//! A peer is a repository at another registry, as a registry sees it that caches it or copies to it.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use gantry_model::digest::Digest;
+use gantry_model::reference::Reference;
+use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use http::{Method, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+
+use super::transport::Source;
+use super::{
+    Access, Client, ClientError, Registries, RegistryAuth, Request, Result, Upload, header, pause_after,
+};
+use crate::oci::{self, DOCKER_INDEX, DOCKER_MANIFEST, Index, OCI_INDEX, OCI_MANIFEST};
+
+/// Marks a change that comes from another registry. It is not passed on, so two registries can copy to each other.
+pub const REPLICATED: HeaderName = HeaderName::from_static("gantry-replicated");
+
+/// The bytes of a blob.
+pub type Pieces = BoxStream<'static, io::Result<Bytes>>;
+
+/// A repository at another registry. Cloning is cheap.
+#[derive(Clone, Debug)]
+pub struct Peer(Arc<Client>);
+
+fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(ClientError::NotFound { .. } | ClientError::NoBlob { .. }) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+impl Peer {
+    /// A repository that is only read.
+    pub async fn source(
+        name: &Reference,
+        auth: Option<RegistryAuth>,
+        ways: &Arc<Registries>,
+    ) -> Result<Peer> {
+        Ok(Peer(Arc::new(Client::open(name, Access::Pull, auth, ways).await?)))
+    }
+
+    /// A repository that is written, too.
+    pub async fn target(
+        name: &Reference,
+        auth: Option<RegistryAuth>,
+        ways: &Arc<Registries>,
+    ) -> Result<Peer> {
+        Ok(Peer(Arc::new(Client::open(name, Access::Push, auth, ways).await?)))
+    }
+
+    /// The digest of the manifest that a tag or digest names. It asks by HEAD, which Docker Hub does not count as a pull.
+    pub async fn digest(&self, selector: &str) -> Result<Option<Digest>> {
+        let accept = header(&format!("{OCI_INDEX}, {DOCKER_INDEX}, {OCI_MANIFEST}, {DOCKER_MANIFEST}"));
+        let (url, headers) =
+            (self.0.url(&format!("manifests/{selector}")), HeaderMap::from_iter([(ACCEPT, accept)]));
+        let answer = self.0.call(Request { method: Method::HEAD, url, headers, body: &Upload::Empty }).await;
+        let Some(answer) = unless_missing(answer)? else { return Ok(None) };
+        let told = answer.headers().get("docker-content-digest").and_then(|value| value.to_str().ok());
+        match told.and_then(|text| Digest::parse(text).ok()) {
+            Some(digest) => Ok(Some(digest)),
+            None => Ok(self.manifest(selector).await?.map(|(_, content)| Digest::of(&content))),
+        }
+    }
+
+    /// The media type and the content of a manifest. With a digest, it is verified.
+    pub async fn manifest(&self, selector: &str) -> Result<Option<(String, Vec<u8>)>> {
+        let fetched = unless_missing(self.0.manifest(selector).await)?;
+        Ok(fetched.map(|fetched| (fetched.media_type, fetched.content)))
+    }
+
+    /// All tags; `None` if there is no such repository.
+    pub async fn tags(&self) -> Result<Option<Vec<String>>> {
+        unless_missing(self.0.tags().await)
+    }
+
+    /// The manifests about a subject, as far as the registry lists them.
+    pub async fn referrers(&self, subject: &Digest) -> Result<Vec<Digest>> {
+        let pages = self.0.referrers(subject).await?.unwrap_or_default();
+        let pages = pages.iter().filter_map(|page| oci::read::<Index>(page).ok());
+        Ok(pages.flat_map(|page| page.manifests).map(|entry| entry.digest).collect())
+    }
+
+    /// Whether the repository has a blob.
+    pub async fn has_blob(&self, digest: &Digest) -> Result<bool> {
+        self.0.has_blob(digest).await
+    }
+
+    /// The size of a blob, if the registry tells it, and its bytes, which are not verified. A broken download goes on.
+    pub async fn blob(&self, digest: Digest) -> Result<Option<(Option<u64>, Pieces)>> {
+        let Some((answer, _)) = unless_missing(self.0.blob(&digest, 0).await)? else { return Ok(None) };
+        let size = answer.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
+        let download =
+            Download { client: Arc::clone(&self.0), digest, offset: 0, body: Some(answer.into_body()) };
+        let pieces = stream::try_unfold(download, |mut download| async move {
+            Ok(download.next().await.map_err(io::Error::other)?.map(|piece| (piece, download)))
+        });
+        Ok(Some((size, pieces.boxed())))
+    }
+
+    /// Sends a blob. `open` gives its bytes, for each attempt anew.
+    pub async fn put_blob(
+        &self,
+        digest: &Digest,
+        size: u64,
+        open: impl Fn() -> Pieces + Send + Sync + 'static,
+    ) -> Result<()> {
+        let Some(location) = self.0.start_upload(digest, None).await? else { return Ok(()) };
+        let body = Upload::Stream { source: Source(Box::new(open)), size, sent: Default::default() };
+        self.0.upload(&location, digest, &body).await
+    }
+
+    /// Stores a manifest under a tag or its digest.
+    pub async fn put_manifest(&self, selector: &str, media_type: &str, content: Vec<u8>) -> Result<()> {
+        let headers = HeaderMap::from_iter([(CONTENT_TYPE, header(media_type))]);
+        self.change(Method::PUT, selector, headers, &Upload::Bytes(content.into())).await
+    }
+
+    /// Removes a tag or a manifest; `false` if the registry does not do such things.
+    pub async fn delete(&self, selector: &str) -> Result<bool> {
+        self.0.authorizer.add_scope(format!("repository:{}:delete", self.0.reference.path()));
+        match unless_missing(self.change(Method::DELETE, selector, HeaderMap::new(), &Upload::Empty).await) {
+            Err(ClientError::Status {
+                status: StatusCode::METHOD_NOT_ALLOWED | StatusCode::BAD_REQUEST,
+                ..
+            }) => Ok(false),
+            other => other.map(|_| true),
+        }
+    }
+
+    async fn change(
+        &self,
+        method: Method,
+        selector: &str,
+        mut headers: HeaderMap,
+        body: &Upload,
+    ) -> Result<()> {
+        headers.insert(REPLICATED, HeaderValue::from_static("1"));
+        let request = Request {
+            method: method.clone(),
+            url: self.0.url(&format!("manifests/{selector}")),
+            headers,
+            body,
+        };
+        let url = request.url.clone();
+        match self.0.call(request).await?.status() {
+            status if status.is_success() => Ok(()),
+            status => Err(ClientError::Protocol { url, what: format!("{status} to {method}") }),
+        }
+    }
+}
+
+struct Download {
+    client: Arc<Client>,
+    digest: Digest,
+    offset: u64,
+    body: Option<Incoming>,
+}
+
+impl Download {
+    async fn next(&mut self) -> Result<Option<Bytes>> {
+        let mut attempt = 0;
+        loop {
+            match self.attempt().await {
+                Err(error) if attempt < error.retries() => pause_after(&error, attempt).await,
+                other => return other,
+            }
+            attempt += 1;
+        }
+    }
+
+    async fn attempt(&mut self) -> Result<Option<Bytes>> {
+        let url = || self.client.url(&format!("blobs/{}", self.digest));
+        let mut body = match self.body.take() {
+            Some(body) => body,
+            None => match self.client.blob(&self.digest, self.offset).await? {
+                (answer, start) if start == self.offset => answer.into_body(),
+                _ => return Err(ClientError::Protocol { url: url(), what: "it ignores Range".to_owned() }),
+            },
+        };
+        let (method, patience) = (Method::GET, self.client.transport.patience());
+        let piece = match tokio::time::timeout(patience, body.frame()).await {
+            Err(_) => return Err(ClientError::Silent { method, url: url(), seconds: patience.as_secs() }),
+            Ok(Some(Err(error))) => {
+                return Err(ClientError::Broken { method, url: url(), source: error.into() });
+            }
+            Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
+            Ok(None) => return Ok(None),
+        };
+        self.offset += piece.len() as u64;
+        self.body = Some(body);
+        Ok(Some(piece))
+    }
+}
