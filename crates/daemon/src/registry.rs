@@ -2,13 +2,13 @@
 
 use crate::http::error::chain;
 use crate::lock::{DataLock, LockError};
-use crate::settings::{LogFormat, OwnRegistry, SettingsError};
-use gantry_images::content::ContentError;
+use crate::settings::{LogFormat, OwnRegistry, Reach, SettingsError};
 use gantry_registry::access::{HtpasswdError, TokenError};
+use gantry_registry::problem::Problem;
 use gantry_registry::tls::TlsError;
-use gantry_registry::{Access, Front, Options, Registry, Tls, Tokens, Users, Way};
+use gantry_registry::{Access, Front, Options, Registry, Setup, Tls, Tokens, Users, Way};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,15 +26,18 @@ pub enum RegistryError {
     /// Another registry uses the folder.
     #[error(transparent)]
     Lock(#[from] LockError),
-    /// The folder cannot be opened.
-    #[error("open the registry beneath {}", path.display())]
-    Folder {
-        /// The folder.
-        path: PathBuf,
+    /// The storage cannot be opened.
+    #[error("open the registry in {place}")]
+    Storage {
+        /// The folder or the bucket.
+        place: String,
         /// The cause.
         #[source]
-        source: ContentError,
+        source: Problem,
     },
+    /// The ways to other registries are not valid.
+    #[error(transparent)]
+    Reach(#[from] Box<SettingsError>),
     /// The address cannot be used.
     #[error("serve the registry on {address}")]
     Address {
@@ -82,19 +85,29 @@ impl RunningRegistry {
         path: PathBuf,
         address: SocketAddr,
         told: &OwnRegistry,
+        reach: &Reach,
     ) -> Result<Self, RegistryError> {
         let front = front(told)?;
         if front.tls.is_none() && !matches!(front.access.way, Way::Open) && !address.ip().is_loopback() {
             tracing::warn!(%address, "the registry has no TLS: passwords and tokens travel in clear unless something in front of it encrypts");
         }
         let lock = DataLock::claim(&path)?;
-        let folder = path.clone();
-        let options = Options { untagged: told.untagged, ..Options::default() };
-        let registry = tokio::task::spawn_blocking(move || Registry::open_with(folder, options)).await;
-        let registry = registry.map_err(RegistryError::Interrupted)?;
-        let registry = registry.map_err(|source| RegistryError::Folder { path: path.clone(), source })?;
         let listener = tokio::net::TcpListener::bind(address).await;
         let listener = listener.map_err(|source| RegistryError::Address { address, source })?;
+        let registries = Arc::new(reach.registries().map_err(Box::new)?);
+        let setup = Setup {
+            options: Options { untagged: told.untagged, redirect: !told.no_redirect, ..Options::default() },
+            bucket: told.storage.clone(),
+            role: told.role(),
+            reach: gantry_registry::Reach { registries, credentials: told.remote_auth.clone() },
+        };
+        let folder = path.clone();
+        let registry = tokio::task::spawn_blocking(move || open(&folder, setup)).await;
+        let registry = registry.map_err(RegistryError::Interrupted)??;
+        collection::note_storage(&path, told.storage.as_ref()).map_err(|source| RegistryError::System {
+            act: "note the storage in the registry's folder",
+            source,
+        })?;
         let stop = CancellationToken::new();
         let ending = stop.clone();
         collection::listen(Arc::clone(&registry), &path, told.untagged, stop.clone()).map_err(|source| {
@@ -118,6 +131,12 @@ impl RunningRegistry {
             tracing::debug!("transfers with the registry are cut off");
         }
     }
+}
+
+/// Opens a registry. Blocks.
+fn open(folder: &Path, setup: Setup) -> Result<Arc<Registry>, RegistryError> {
+    let place = setup.bucket.as_ref().map_or_else(|| folder.display().to_string(), ToString::to_string);
+    Registry::open_with(folder, setup).map_err(|source| RegistryError::Storage { place, source })
 }
 
 /// The registry's TLS and authentication.
@@ -147,6 +166,16 @@ to any more (see `gantry registry gc --help`).
 
       --listen ADDRESS             Where (default 127.0.0.1:5000)
       --data DIR                   Where it keeps images (default /var/lib/gantry-registry)
+      --storage s3://BUCKET/PREFIX Keep them in S3; --data then holds only parts of uploads. Credentials are found as the
+                                   AWS tools find them; ?endpoint=URL&region=NAME&ca=FILE names another server
+      --no-redirect                Blobs pass through the registry; by default clients get signed addresses in S3
+      --read-only                  Serve only pulls; any number of these can share a bucket with one registry that writes
+      --cache-of HOST[/PATH]       Fetch what clients pull from that registry (docker.io, ghcr.io, …), and keep it
+      --keep-unused AGE            The cache keeps an image this long after its last pull (default 30d)
+      --replicate-to HOST[/PATH]   Copy all images, and then each push and deletion, to that registry; repeatable
+      --remote-auth FILE           Credentials for those registries: a config.json as `docker login` writes it
+      --insecure-registry HOST     One of them may have an invalid certificate or speak http; repeatable
+      --certs-dir DIR              Their authorities, in a folder HOST[:PORT] each (default /etc/gantry/certs.d)
       --tls-cert FILE              Certificate, with those between it and the authority; taken anew when it changes
       --tls-key FILE               Its key
       --htpasswd FILE              Users, as htpasswd -B writes them; read anew when it changes
@@ -167,11 +196,11 @@ Without --htpasswd and --auth-token-… everybody who reaches it may do everythi
 #[derive(Debug, PartialEq, Eq)]
 enum Invocation {
     Help,
-    Run { registry: Box<OwnRegistry>, data: PathBuf, debug: bool },
+    Run { registry: Box<OwnRegistry>, reach: Box<Reach>, data: PathBuf, debug: bool },
 }
 
 fn parse(args: &[String]) -> Result<Invocation, SettingsError> {
-    let mut registry = OwnRegistry::default();
+    let (mut registry, mut reach) = (OwnRegistry::default(), Reach::default());
     let mut data = PathBuf::from(DATA);
     let mut debug = false;
     let mut args = args.iter();
@@ -192,18 +221,25 @@ fn parse(args: &[String]) -> Result<Invocation, SettingsError> {
         let unknown = || SettingsError::UnknownRegistryFlag(written.to_owned());
         let name = written.strip_prefix("--").ok_or_else(unknown)?;
         let value = match value {
-            None if name == "anonymous-pull" => "true".to_owned(),
+            None if matches!(name, "anonymous-pull" | "no-redirect" | "read-only") => "true".to_owned(),
             Some(value) => value,
             None => args.next().cloned().ok_or_else(|| SettingsError::NoValue(written.to_owned()))?,
         };
-        if name == "data" {
-            data = value.into();
-        } else if !registry.apply(name, &value)? {
+        let is_known = match name {
+            "data" => {
+                data = value.into();
+                true
+            }
+            "insecure-registry" => reach.apply("insecure-registries", &value)?,
+            "certs-dir" => reach.apply(name, &value)?,
+            _ => registry.apply(name, &value)?,
+        };
+        if !is_known {
             return Err(unknown());
         }
     }
     registry.check()?;
-    Ok(Invocation::Run { registry: Box::new(registry), data, debug })
+    Ok(Invocation::Run { registry: Box::new(registry), reach: Box::new(reach), data, debug })
 }
 
 /// `gantry registry ARGS…`: runs until it is told to end. Exit code 2 for wrong flags, 1 for anything else.
@@ -211,19 +247,19 @@ pub fn main(args: &[String]) -> ExitCode {
     if args.first().is_some_and(|word| word == "gc") {
         return collection::main(&args[1..]);
     }
-    let (registry, data, debug) = match parse(args) {
+    let (registry, reach, data, debug) = match parse(args) {
         Ok(Invocation::Help) => {
             print!("{USAGE}");
             return ExitCode::SUCCESS;
         }
-        Ok(Invocation::Run { registry, data, debug }) => (registry, data, debug),
+        Ok(Invocation::Run { registry, reach, data, debug }) => (registry, reach, data, debug),
         Err(error) => {
             eprintln!("gantry registry: {}", chain(&error));
             return ExitCode::from(2);
         }
     };
     crate::start::init_log(if debug { "debug" } else { "info" }, LogFormat::Text);
-    match run(&registry, data) {
+    match run(&registry, &reach, data) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("gantry registry: {}", chain(&error));
@@ -232,7 +268,7 @@ pub fn main(args: &[String]) -> ExitCode {
     }
 }
 
-fn run(told: &OwnRegistry, data: PathBuf) -> Result<(), RegistryError> {
+fn run(told: &OwnRegistry, reach: &Reach, data: PathBuf) -> Result<(), RegistryError> {
     let system = |act| move |source| RegistryError::System { act, source };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -243,7 +279,7 @@ fn run(told: &OwnRegistry, data: PathBuf) -> Result<(), RegistryError> {
     let result = runtime.block_on(async {
         let mut term = signal(SignalKind::terminate()).map_err(system("listen for signals"))?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(system("listen for signals"))?;
-        let mut registry = RunningRegistry::start(data, address, told).await?;
+        let mut registry = RunningRegistry::start(data, address, told, reach).await?;
         tokio::select! {
             _ = term.recv() => {}
             _ = interrupt.recv() => {}
@@ -277,7 +313,12 @@ mod tests {
         };
         assert_eq!(
             found,
-            Ok(Invocation::Run { registry: Box::new(registry), data: "/d".into(), debug: true })
+            Ok(Invocation::Run {
+                registry: Box::new(registry),
+                reach: Box::default(),
+                data: "/d".into(),
+                debug: true
+            })
         );
         assert_eq!(parsed("--help"), Ok(Invocation::Help));
         assert!(parsed("serve").unwrap_err().contains("serve"));

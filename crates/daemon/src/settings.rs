@@ -41,6 +41,12 @@ pub enum SettingsError {
     /// The registry has no such flag.
     #[error("unknown flag: {0} (see `gantry registry --help`)")]
     UnknownRegistryFlag(String),
+    /// The registry's storage is not an address in S3.
+    #[error("invalid --storage (of the daemon: --registry-storage)")]
+    RegistryStorage(#[source] gantry_s3::AddressError),
+    /// Flags of the registry do not go together.
+    #[error("{0} (of the daemon: --registry-…)")]
+    RegistryFlags(&'static str),
     /// An argument that is not a flag. There are no operands.
     #[error("unexpected argument {0:?}: only flags are taken")]
     Operand(String),

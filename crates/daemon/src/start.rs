@@ -178,7 +178,7 @@ pub fn init_log(level: &str, format: LogFormat) {
     let own = format!("warn,openraft=off,gantry={level}");
     let crates = [
         "daemon", "engine", "images", "network", "registry", "cluster", "planner", "linux", "router",
-        "helper", "plugin",
+        "helper", "plugin", "s3",
     ];
     let filter = crates.iter().fold(own, |text, name| format!("{text},gantry_{name}={level}"));
     let filter = EnvFilter::try_from_env("GANTRY_LOG").unwrap_or_else(|_| EnvFilter::new(filter));
@@ -226,7 +226,7 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
     let registry = match settings.own_registry.listen {
         Some(address) => {
             let folder = settings.data_root.join("registry");
-            Some(RunningRegistry::start(folder, address, &settings.own_registry).await?)
+            Some(RunningRegistry::start(folder, address, &settings.own_registry, &settings.reach).await?)
         }
         None => None,
     };

@@ -2,9 +2,10 @@
 //! pulls continue.
 //!
 //! First, manifests are removed that the retention does not keep. Marking then runs beside everything else.
-//! The sweep removes blobs one by one, each under the same gate as the storing of manifests. It spares a blob
+//! The sweep removes blobs one by one, each through the gate. It spares a blob
 //! that a push relies on, or that a manifest has referred to since the marking. At the end, repositories
-//! forget blobs that are not theirs, and empty repositories are removed.
+//! forget blobs that are not theirs, and empty repositories are removed. A storage that fails ends the collection: what
+//! can't be read is never taken for missing.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::PoisonError;
@@ -13,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use gantry_model::digest::Digest;
 
 use crate::Registry;
-use crate::manifest::{References, references};
+use crate::manifest::References;
 use crate::problem::Problem;
 use crate::repository::Name;
 
@@ -48,6 +49,8 @@ pub struct Collected {
     pub spared: u64,
     /// Names of empty repositories.
     pub repositories: u64,
+    /// Remains of abandoned uploads in a bucket.
+    pub uploads: u64,
 }
 
 /// What a collection would free.
@@ -69,10 +72,13 @@ impl Registry {
 
     /// As [`Registry::collect`], with another retention than the options have.
     pub fn collect_by(&self, grace: Duration, untagged: Option<Retention>) -> Result<Collected> {
+        if self.is_read_only {
+            return Err(Problem::ReadOnly("it is read-only, and leaves collections to the one that writes"));
+        }
         let _alone = self.collecting.lock().unwrap_or_else(PoisonError::into_inner);
         self.uploads.expire(grace);
         self.claims.watch();
-        let done = self.collect_all(grace, untagged);
+        let done = self.collect_all(grace, self.retention(untagged));
         self.claims.end_watch(grace);
         done
     }
@@ -82,35 +88,45 @@ impl Registry {
         let mut live = HashSet::new();
         for name in self.repositories.names()? {
             let mut all = self.references_in(&name)?;
-            if let Some(retention) = &self.options.untagged {
-                self.unkept(&name, retention, grace)?.iter().for_each(|digest| drop(all.remove(digest)));
+            if let Some(retention) = &self.retention(self.options.untagged) {
+                self.unkept(&name, &all, retention, grace)?
+                    .keys()
+                    .for_each(|digest| drop(all.remove(digest)));
             }
             live.extend(with_references(all));
         }
         let mut waste = Waste::default();
-        for digest in self.content.list()?.into_iter().filter(|digest| !live.contains(digest)) {
-            let Ok((size, touched)) = self.content.stat(&digest) else { continue };
-            if !self.claims.holds(&digest, touched, grace) {
+        for (digest, stat) in self.storage.blobs()? {
+            if !live.contains(&digest) && !self.claims.holds(&digest, stat.time, grace) {
                 waste.blobs += 1;
-                waste.bytes += size;
+                waste.bytes += stat.size;
             }
         }
         Ok(waste)
     }
 
+    /// In a cache the time of a manifest is that of its last pull, and tags keep nothing.
+    fn retention(&self, untagged: Option<Retention>) -> Option<Retention> {
+        self.cache.as_ref().map(|cache| Retention { age: cache.keep, newest: 0 }).or(untagged)
+    }
+
     fn collect_all(&self, grace: Duration, untagged: Option<Retention>) -> Result<Collected> {
+        self.storage.hold()?;
+        self.storage.settle()?;
         let mut done = Collected::default();
-        let names = self.repositories.names()?;
-        if let Some(retention) = untagged {
-            for name in &names {
-                done.manifests += self.drop_untagged(name, &retention, grace)?;
+        let (mut live, mut own) = (HashSet::new(), Vec::new());
+        for name in self.repositories.names()? {
+            let mut all = self.references_in(&name)?;
+            if let Some(retention) = &untagged {
+                done.manifests += self.drop_unkept(&name, &mut all, retention, grace)?;
             }
+            own.push((
+                name,
+                all.values().flat_map(|found| found.blobs.iter().copied()).collect::<HashSet<_>>(),
+            ));
+            live.extend(with_references(all));
         }
-        let live = self.mark(&names)?;
-        for digest in self.content.list()? {
-            if live.contains(&digest) {
-                continue;
-            }
+        for (digest, _) in self.storage.blobs()?.into_iter().filter(|(digest, _)| !live.contains(digest)) {
             match self.sweep(&digest, grace)? {
                 Swept::Removed(size) => {
                     done.blobs += 1;
@@ -120,111 +136,109 @@ impl Registry {
                 Swept::Gone => {}
             }
         }
-        for name in &names {
-            self.drop_links(name, grace)?;
-            let _gate = self.gate.write().unwrap_or_else(PoisonError::into_inner);
+        for (name, own) in &own {
+            self.drop_links(name, own, grace)?;
             done.repositories += u64::from(self.repositories.remove_if_empty(name)?);
         }
+        done.uploads = self.storage.clear_uploads()?;
         Ok(done)
     }
 
-    /// Everything that a repository's manifests refer to. A manifest that can't be read keeps only itself
-    /// alive.
+    /// Everything that a repository's manifests refer to. A manifest that is damaged keeps only itself alive.
     fn references_in(&self, name: &Name) -> Result<HashMap<Digest, References>> {
         let mut found = HashMap::new();
         for digest in self.repositories.manifests(name)? {
-            let Some((media_type, _)) = self.repositories.manifest(name, &digest) else { continue };
-            let read = self.read_manifest(&digest).and_then(|content| references(&media_type, &content));
-            let read = read.unwrap_or_else(|error| {
-                tracing::error!(%digest, %error, "a manifest of the registry can't be read");
-                References::default()
-            });
-            found.insert(digest, read);
+            let Some((media_type, _)) = self.repositories.manifest(name, &digest)? else { continue };
+            found.insert(digest, self.references_of(&digest, &media_type)?);
         }
         Ok(found)
     }
 
-    fn mark(&self, names: &[Name]) -> Result<HashSet<Digest>> {
-        let mut live = HashSet::new();
-        for name in names {
-            live.extend(with_references(self.references_in(name)?));
-        }
-        Ok(live)
-    }
-
     fn sweep(&self, digest: &Digest, grace: Duration) -> Result<Swept> {
-        let _gate = self.gate.write().unwrap_or_else(PoisonError::into_inner);
-        let Ok((size, touched)) = self.content.stat(digest) else { return Ok(Swept::Gone) };
-        if self.claims.holds(digest, touched, grace) {
+        let Some(_pass) = self.gate.take(*digest) else { return Ok(Swept::Spared) };
+        let Some(stat) = self.storage.stat(digest)? else { return Ok(Swept::Gone) };
+        if self.claims.holds(digest, stat.time, grace) {
             return Ok(Swept::Spared);
         }
-        self.content.remove(digest)?;
-        Ok(Swept::Removed(size))
+        self.storage.remove_blob(digest)?;
+        Ok(Swept::Removed(stat.size))
     }
 
-    /// A repository forgets blobs that are gone, and blobs that only manifests of other repositories refer
-    /// to.
-    fn drop_links(&self, name: &Name, grace: Duration) -> Result<()> {
-        let own: HashSet<Digest> =
-            self.references_in(name)?.into_values().flat_map(|found| found.blobs).collect();
-        for digest in self.repositories.blobs(name)? {
-            if own.contains(&digest) && self.content.has(&digest) {
-                continue;
-            }
-            let _gate = self.gate.write().unwrap_or_else(PoisonError::into_inner);
-            let held =
-                self.content.stat(&digest).is_ok_and(|(_, time)| self.claims.holds(&digest, time, grace));
-            if !held {
+    /// Whether a push relies on a blob that is there.
+    fn is_claimed(&self, digest: &Digest, grace: Duration) -> Result<bool> {
+        Ok(self.storage.stat(digest)?.is_some_and(|stat| self.claims.holds(digest, stat.time, grace)))
+    }
+
+    /// A repository forgets the blobs that its own manifests do not refer to.
+    fn drop_links(&self, name: &Name, own: &HashSet<Digest>, grace: Duration) -> Result<()> {
+        for digest in self.repositories.blobs(name)?.into_iter().filter(|digest| !own.contains(digest)) {
+            let Some(_pass) = self.gate.take(digest) else { continue };
+            if !self.is_claimed(&digest, grace)? {
                 self.repositories.unlink_blob(name, &digest)?;
             }
         }
         Ok(())
     }
 
-    /// The manifests that neither a tag nor the retention keeps.
-    fn unkept(&self, name: &Name, retention: &Retention, grace: Duration) -> Result<Vec<Digest>> {
-        let all = self.references_in(name)?;
-        let tagged = self.tagged(name)?;
-        let time = |digest: &Digest| self.repositories.manifest(name, digest).map(|(_, time)| time);
-        let mut tops: Vec<(SystemTime, Digest)> = untagged_tops(&all, &tagged)
-            .into_iter()
-            .filter_map(|digest| Some((time(&digest)?, digest)))
-            .collect();
+    /// The manifests that neither a tag nor the retention keeps. Only in a cache they have tags.
+    fn unkept(
+        &self,
+        name: &Name,
+        all: &HashMap<Digest, References>,
+        retention: &Retention,
+        grace: Duration,
+    ) -> Result<HashMap<Digest, Vec<String>>> {
+        let mut tags = self.repositories.tagged(name)?;
+        let mut roots: HashSet<Digest> = tags.keys().copied().filter(|_| self.cache.is_none()).collect();
+        let mut tops = Vec::new();
+        for digest in untagged_tops(all, &roots) {
+            tops.extend(self.repositories.manifest(name, &digest)?.map(|(_, time)| (time, digest)));
+        }
         tops.sort_by_key(|top| std::cmp::Reverse(*top));
         let stay = tops
             .iter()
             .enumerate()
             .filter(|(place, (time, _))| *place < retention.newest || retention.is_young(*time));
-        let kept =
-            with_company(&all, tagged.into_iter().chain(stay.map(|(_, (_, digest))| *digest)).collect());
-        let unkept = all.into_keys().filter(|digest| !kept.contains(digest));
-        Ok(unkept.filter(|digest| !self.stays(name, digest, retention, grace)).collect())
+        roots.extend(stay.map(|(_, (_, digest))| *digest));
+        let kept = with_company(all, roots);
+        let mut unkept = HashMap::new();
+        for digest in all.keys().filter(|digest| !kept.contains(digest)) {
+            if !self.stays(name, digest, retention, grace)? {
+                unkept.insert(*digest, tags.remove(digest).unwrap_or_default());
+            }
+        }
+        Ok(unkept)
     }
 
     /// Whether an untagged manifest must stay for now, whatever refers to it.
-    fn stays(&self, name: &Name, digest: &Digest, retention: &Retention, grace: Duration) -> bool {
-        let manifest = self.repositories.manifest(name, digest);
-        manifest.is_none_or(|(_, time)| retention.is_young(time))
-            || self.content.stat(digest).is_ok_and(|(_, time)| self.claims.holds(digest, time, grace))
+    fn stays(&self, name: &Name, digest: &Digest, retention: &Retention, grace: Duration) -> Result<bool> {
+        let manifest = self.repositories.manifest(name, digest)?;
+        Ok(manifest.is_none_or(|(_, time)| retention.is_young(time)) || self.is_claimed(digest, grace)?)
     }
 
     /// Forgets manifests that neither a tag nor the retention keeps.
-    fn drop_untagged(&self, name: &Name, retention: &Retention, grace: Duration) -> Result<u64> {
+    fn drop_unkept(
+        &self,
+        name: &Name,
+        all: &mut HashMap<Digest, References>,
+        retention: &Retention,
+        grace: Duration,
+    ) -> Result<u64> {
         let mut dropped = 0;
-        for digest in self.unkept(name, retention, grace)? {
-            let _gate = self.gate.write().unwrap_or_else(PoisonError::into_inner);
-            // Somebody may have come for it meanwhile.
-            if !self.tagged(name)?.contains(&digest) && !self.stays(name, &digest, retention, grace) {
-                self.forget_manifest(name, &digest)?;
+        for (digest, tags) in self.unkept(name, all, retention, grace)? {
+            let Some(_pass) = self.gate.take(digest) else { continue };
+            // Somebody may have come for it meanwhile. The claims know of each tag since the collection began.
+            if !self.stays(name, &digest, retention, grace)? {
+                self.forget_manifest(
+                    name,
+                    &digest,
+                    &tags,
+                    all.remove(&digest).and_then(|found| found.subject),
+                )?;
                 dropped += 1;
             }
         }
         Ok(dropped)
-    }
-
-    fn tagged(&self, name: &Name) -> Result<HashSet<Digest>> {
-        let tags = self.repositories.tags(name)?;
-        Ok(tags.iter().filter_map(|tag| self.repositories.tag(name, tag)).collect())
     }
 }
 

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use gantry_images::client::REPLICATED;
 use gantry_images::oci::{Index, MAX_MANIFEST, OCI_INDEX};
 use gantry_model::digest::Digest;
 use http::header::{
-    ACCEPT_RANGES, ALLOW, AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, HeaderMap,
-    HeaderName, HeaderValue, IF_NONE_MATCH, LINK, LOCATION, RANGE,
+    ACCEPT_RANGES, ALLOW, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG,
+    HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH, IF_RANGE, LINK, LOCATION, RANGE,
 };
 use http::{Method, StatusCode, Uri};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -18,11 +19,11 @@ use serde_json::json;
 
 use crate::Registry;
 use crate::access::{Access, DELETE, PULL, PUSH, Scope, Wanted};
-use crate::manifest::Selector;
+use crate::manifest::{Author, Selector};
 use crate::problem::Problem;
-use crate::range::{self, Asked};
+use crate::range::{self, Asked, Source};
 use crate::repository::Name;
-use crate::upload::{Open, run_blocking};
+use crate::upload::Open;
 
 type Result<T> = std::result::Result<T, Problem>;
 
@@ -135,7 +136,20 @@ async fn guarded(registry: Arc<Registry>, access: &Access, request: Request) -> 
     let resource = Resource::parse(request.uri().path())?;
     let wanted = resource.wanted(request.method(), request.uri());
     access.check(&wanted, request.headers().get(AUTHORIZATION)).await?;
-    route(registry, resource, request).await
+    match *request.method() {
+        Method::GET | Method::HEAD => route(registry, resource, request).await,
+        _ if registry.is_read_only => Err(Problem::ReadOnly("it is read-only")),
+        Method::POST | Method::PUT if registry.cache.is_some() => Err(Problem::ReadOnly("it is a cache")),
+        // A change goes on if its client leaves, so that an upload keeps what has arrived.
+        _ => {
+            let done = tokio::spawn(route(registry, resource, request)).await;
+            done.map_err(|error| Problem::Storage(Box::new(error)))?
+        }
+    }
+}
+
+fn author(request: &Request) -> Author {
+    if request.headers().contains_key(REPLICATED) { Author::Registry } else { Author::Client }
 }
 
 async fn route(registry: Arc<Registry>, resource: Resource, request: Request) -> Result<Response> {
@@ -157,7 +171,8 @@ async fn route(registry: Arc<Registry>, resource: Resource, request: Request) ->
             put_manifest(registry, name, selector, request).await
         }
         (Resource::Manifest(name, selector), Method::DELETE) => {
-            run_blocking(move || registry.delete_manifest(&name, &selector)).await?;
+            let author = author(&request);
+            registry.blocking(move |registry| registry.delete_manifest(&name, &selector, author)).await?;
             Ok(StatusCode::ACCEPTED.into_response())
         }
         (Resource::Tags(name), Method::GET) => tags(registry, name, request.uri().clone()).await,
@@ -189,6 +204,32 @@ fn digest_of(text: Option<String>) -> Result<Digest> {
     Digest::parse(&text).map_err(|error| Problem::DigestInvalid(error.to_string()))
 }
 
+/// The size of a blob and its bytes, and whether the storage has them.
+async fn find_blob(
+    registry: &Arc<Registry>,
+    name: &Name,
+    digest: Digest,
+    head: bool,
+) -> Result<(u64, Source, bool)> {
+    let look = || {
+        let name = name.clone();
+        registry.blocking(move |registry| match head && !registry.is_read_only {
+            true => registry.promise(&name, &digest),
+            false => registry.blob_size(&name, &digest),
+        })
+    };
+    let size = match (look().await?, &registry.cache) {
+        (None, Some(cache)) => match cache.blob(registry, name, digest).await? {
+            Some((size, source)) => return Ok((size, source, false)),
+            None => look().await?,
+        },
+        (size, _) => size,
+    };
+    let size = size.ok_or_else(|| Problem::BlobUnknown(digest.to_string()))?;
+    let storage = Arc::clone(&registry.storage);
+    Ok((size, Arc::new(move |range| storage.read(&digest, range)), true))
+}
+
 async fn get_blob(
     registry: &Arc<Registry>,
     name: Name,
@@ -196,33 +237,32 @@ async fn get_blob(
     headers: &HeaderMap,
     head: bool,
 ) -> Result<Response> {
-    let there = if head {
-        let registry = Arc::clone(registry);
-        run_blocking(move || Ok(registry.promise(&name, &digest))).await?
-    } else {
-        registry.repositories.has_blob(&name, &digest)
-    };
-    if !there {
-        return Err(Problem::BlobUnknown(digest.to_string()));
-    }
+    let (size, source, is_stored) = find_blob(registry, &name, digest, head).await?;
     let tag = value(&format!("\"{digest}\""));
     if headers.get(IF_NONE_MATCH) == Some(&tag) {
         return Ok((StatusCode::NOT_MODIFIED, [(ETAG, tag)]).into_response());
     }
-    let size = registry.content.size(&digest)?;
     let asked = Asked::of(headers, size, &tag);
     if asked == Asked::Nothing {
         let mut response = Problem::Range(size).into_response();
         response.headers_mut().insert(CONTENT_RANGE, value(&format!("bytes */{size}")));
         return Ok(response);
     }
-    let file = match head {
-        true => None,
-        false => Some(tokio::fs::File::from_std(registry.content.open_blob(&digest)?)),
-    };
+    // S3 sends only one part for each request, and has other tags than the registry.
+    let is_plain =
+        !matches!(&asked, Asked::Parts(parts) if parts.len() > 1) && !headers.contains_key(IF_RANGE);
+    let redirects = registry.options.redirect && is_stored && is_plain && !head;
+    if let Some(address) = redirects.then(|| registry.storage.address(&digest)).flatten() {
+        // The address expires.
+        let unstored = HeaderValue::from_static("no-store");
+        let headers =
+            [(LOCATION, value(&address)), (DIGEST, value(&digest.to_string())), (CACHE_CONTROL, unstored)];
+        return Ok((StatusCode::TEMPORARY_REDIRECT, headers).into_response());
+    }
+    let source = Some(source).filter(|_| !head);
     let mut response = match asked {
-        Asked::Parts(parts) => range::partial(file, &parts, size),
-        _ => range::whole(file, size),
+        Asked::Parts(parts) => range::partial(source, &parts, size),
+        _ => range::whole(source, size),
     };
     let headers = response.headers_mut();
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
@@ -232,43 +272,46 @@ async fn get_blob(
 }
 
 async fn delete_blob(registry: Arc<Registry>, name: Name, digest: Digest) -> Result<Response> {
-    let removed =
-        run_blocking(move || Ok((registry.repositories.unlink_blob(&name, &digest)?, digest))).await?;
-    match removed {
-        (true, _) => Ok(StatusCode::ACCEPTED.into_response()),
-        (false, digest) => Err(Problem::BlobUnknown(digest.to_string())),
-    }
+    let unlink = move |registry: &Registry| match registry.repositories.has_blob(&name, &digest)? {
+        true => registry.repositories.unlink_blob(&name, &digest),
+        false => Err(Problem::BlobUnknown(digest.to_string())),
+    };
+    registry.blocking(unlink).await?;
+    Ok(StatusCode::ACCEPTED.into_response())
 }
 
 async fn start_upload(registry: Arc<Registry>, name: Name, request: Request) -> Result<Response> {
     if let Some(mount) = query(request.uri(), "mount") {
         let digest = digest_of(Some(mount))?;
         let from = query(request.uri(), "from").map(|from| Name::parse(&from)).transpose()?;
-        let (shared, target) = (Arc::clone(&registry), name.clone());
-        if run_blocking(move || shared.mount(&target, &digest, from.as_ref())).await? {
+        let target = name.clone();
+        if registry.blocking(move |registry| registry.mount(&target, &digest, from.as_ref())).await? {
             return Ok(created_blob(&name, &digest));
         }
     }
-    let id = registry.start_upload(&name)?;
-    if let Some(digest) = query(request.uri(), "digest") {
-        // The whole blob in one request.
-        let mut open = registry.open_upload(&name, &id)?;
-        let digest = match digest_of(Some(digest)) {
-            Ok(digest) => digest,
-            Err(problem) => {
-                registry.cancel_upload(open);
-                return Err(problem);
-            }
-        };
-        if let Err(problem) = registry.append(&mut open, request.into_body()).await {
-            // The client never learnt the upload's address, so nobody can continue it.
-            registry.cancel_upload(open);
-            return Err(problem);
-        }
-        registry.finish_upload(&name, open, digest).await?;
-        return Ok(created_blob(&name, &digest));
+    let digest = query(request.uri(), "digest").map(|digest| digest_of(Some(digest))).transpose()?;
+    let target = name.clone();
+    let id = registry.blocking(move |registry| registry.start_upload(&target)).await?;
+    let Some(digest) = digest else { return Ok(progress(&name, &id, 0, StatusCode::ACCEPTED)) };
+    // The whole blob in one request.
+    let done = finish(&registry, &name, registry.open_upload(&name, &id)?, digest, request.into_body()).await;
+    // The client never learnt the upload's address, so nobody can continue it.
+    if let Ok(open) = registry.open_upload(&name, &id) {
+        registry.cancel_upload(open);
     }
-    Ok(progress(&name, &id, 0, StatusCode::ACCEPTED))
+    done
+}
+
+async fn finish(
+    registry: &Arc<Registry>,
+    name: &Name,
+    mut open: Open,
+    digest: Digest,
+    body: Body,
+) -> Result<Response> {
+    registry.append(&mut open, Some(digest), body).await?;
+    registry.finish_upload(name, open, digest).await?;
+    Ok(created_blob(name, &digest))
 }
 
 async fn upload(
@@ -287,15 +330,13 @@ async fn upload(
         }
         Method::PATCH => {
             check_chunk(&request, &open)?;
-            registry.append(&mut open, request.into_body()).await?;
+            registry.append(&mut open, None, request.into_body()).await?;
             Ok(progress(&name, &id, open.offset(), StatusCode::ACCEPTED))
         }
         Method::PUT => {
             check_chunk(&request, &open)?;
             let digest = digest_of(query(request.uri(), "digest"))?;
-            registry.append(&mut open, request.into_body()).await?;
-            registry.finish_upload(&name, open, digest).await?;
-            Ok(created_blob(&name, &digest))
+            finish(&registry, &name, open, digest, request.into_body()).await
         }
         _ => Err(Problem::Unsupported),
     }
@@ -343,12 +384,18 @@ async fn get_manifest(
     selector: Selector,
     head: bool,
 ) -> Result<Response> {
-    let (served, content) = run_blocking(move || {
-        let served = registry.find_manifest(&name, &selector)?;
-        let content = if head { Vec::new() } else { registry.read_manifest(&served.digest)? };
-        Ok((served, content))
-    })
-    .await?;
+    let found = match &registry.cache {
+        Some(cache) => Some(cache.manifest(&registry, &name, &selector).await?),
+        None => registry.find(&name, &selector).await?,
+    };
+    let read = move |registry: &Registry| match (found, selector) {
+        (Some(served), _) if head => Ok((Vec::new(), served)),
+        (Some(served), _) => Ok((registry.read_manifest(&served.digest)?, served)),
+        _ if !registry.repositories.exists(&name)? => Err(Problem::NameUnknown(name.as_str().to_owned())),
+        (None, Selector::Tag(tag)) => Err(Problem::ManifestUnknown(format!("tag {tag}"))),
+        (None, Selector::Digest(digest)) => Err(Problem::ManifestUnknown(digest.to_string())),
+    };
+    let (content, served) = registry.blocking(read).await?;
     let mut response = Response::new(Body::from(content));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, value(&served.media_type));
@@ -367,21 +414,17 @@ async fn put_manifest(
     let media_type =
         request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let media_type = media_type.split(';').next().unwrap_or_default().trim().to_owned();
-    let limit = usize::try_from(MAX_MANIFEST).unwrap_or(usize::MAX);
+    let (limit, author) = (usize::try_from(MAX_MANIFEST).unwrap_or(usize::MAX), author(&request));
     let body = Limited::new(request.into_body(), limit).collect().await;
     let content = body.map_err(|error| match error.downcast_ref::<LengthLimitError>() {
         Some(_) => Problem::ManifestTooLarge(MAX_MANIFEST),
         None => Problem::Body(std::io::Error::other(error)),
     })?;
     let content = content.to_bytes();
-    let (target, shown) = (name.clone(), selector.clone());
-    let accepted =
-        run_blocking(move || registry.put_manifest(&target, &selector, &media_type, &content)).await?;
-    let last = match shown {
-        Selector::Tag(tag) => tag,
-        Selector::Digest(digest) => digest.to_string(),
-    };
-    let location = format!("/v2/{}/manifests/{last}", name.as_str());
+    let location = format!("/v2/{}/manifests/{selector}", name.as_str());
+    let put =
+        move |registry: &Registry| registry.put_manifest(&name, &selector, &media_type, &content, author);
+    let accepted = registry.blocking(put).await?;
     let headers = [(LOCATION, value(&location)), (DIGEST, value(&accepted.digest.to_string()))];
     let mut response = (StatusCode::CREATED, headers).into_response();
     if let Some(subject) = accepted.subject {
@@ -419,31 +462,41 @@ fn listing(body: serde_json::Value, link: Option<HeaderValue>) -> Response {
 }
 
 async fn catalog(registry: Arc<Registry>, uri: Uri) -> Result<Response> {
-    let names = run_blocking(move || {
-        let mut names = registry.repositories.names()?;
-        // Before the first manifest and after the last one, the repository has no content.
-        names.retain(|name| registry.repositories.manifests(name).is_ok_and(|found| !found.is_empty()));
+    let filled = |registry: &Registry| {
+        let mut names = Vec::new();
+        for name in registry.repositories.names()? {
+            // Before the first manifest and after the last one, the repository has no content.
+            if !registry.repositories.manifests(&name)?.is_empty() {
+                names.push(name.as_str().to_owned());
+            }
+        }
         Ok(names)
-    })
-    .await?;
-    let names = names.iter().map(|name| name.as_str().to_owned()).collect();
+    };
+    let names = registry.blocking(filled).await?;
     let (names, link) = page(&uri, names)?;
     Ok(listing(json!({"repositories": names}), link))
 }
 
 async fn tags(registry: Arc<Registry>, name: Name, uri: Uri) -> Result<Response> {
-    if !registry.repositories.exists(&name) {
-        return Err(Problem::NameUnknown(name.as_str().to_owned()));
+    let asked = name.clone();
+    let own = move |registry: &Registry| {
+        registry.repositories.exists(&asked)?.then(|| registry.repositories.tags(&asked)).transpose()
+    };
+    let mut all = registry.blocking(own).await?;
+    if let Some(cache) = &registry.cache {
+        all = cache.tags(&name, all).await?;
     }
-    let shown = name.as_str().to_owned();
-    let all = run_blocking(move || registry.repositories.tags(&name)).await?;
-    let (tags, link) = page(&uri, all)?;
+    let shown = name.as_str();
+    let (tags, link) = page(&uri, all.ok_or_else(|| Problem::NameUnknown(shown.to_owned()))?)?;
     Ok(listing(json!({"name": shown, "tags": tags}), link))
 }
 
 async fn referrers(registry: Arc<Registry>, name: Name, digest: Digest, uri: Uri) -> Result<Response> {
     let wanted = query(&uri, "artifactType");
-    let mut list = run_blocking(move || registry.list_referrers(&name, &digest)).await?;
+    if let Some(cache) = &registry.cache {
+        cache.fetch_referrers(&registry, &name, &digest).await?;
+    }
+    let mut list = registry.blocking(move |registry| registry.list_referrers(&name, &digest)).await?;
     if let Some(wanted) = &wanted {
         list.retain(|descriptor| descriptor.artifact_type.as_ref() == Some(wanted));
     }

@@ -1,38 +1,54 @@
-//! An OCI registry: the server side of the distribution specification 1.1 over the content store of the images crate.
+//! An OCI registry: the server side of the distribution specification 1.1, over a folder or a bucket of S3.
 //!
-//! Map: [`repository`] records what belongs to which repository. [`upload`] receives blobs. [`manifest`]
-//! checks and stores manifests. [`collect`] removes unreferenced content during service, and the `claim`
-//! module knows what pushes under way rely on. The `http` module reads requests and writes answers, and the
-//! `range` module writes answers with parts of blobs. [`problem`] has the specification's error codes,
-//! [`access`] the rights, and [`tls`] the certificate.
+//! Map: `storage` keeps blobs and records. [`repository`] records what belongs to which repository. [`upload`] receives
+//! blobs. [`manifest`] checks and stores manifests. [`collect`] removes unreferenced content during service; `claim`
+//! knows what pushes under way rely on, and `gate` keeps the two apart. The `http` module reads requests and writes
+//! answers, and `range` writes answers with parts of blobs. [`problem`] has the specification's error codes,
+//! [`access`] the rights, and [`tls`] the certificate. [`remote`] reaches other registries: `cache` fetches from one, and
+//! `replication` sends them what is in their `outbox`.
 //!
-//! Tasks: one per request; one timer in [`Registry::serve`] that collects garbage; with TLS one that accepts,
-//! and one for each handshake. All end with the stop signal.
+//! Tasks (`serve`): one per connection; a timer that collects garbage; one that renews the lease on a bucket; one for each
+//! replica; with TLS one that accepts, and one for each handshake. All end with the stop signal. A change and a cache's
+//! download have a task each, which goes on if the client leaves.
 
-use std::path::Path;
-use std::sync::{Arc, Mutex, RwLock};
-use std::time::{Duration, SystemTime};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use gantry_images::content::{ContentError, ContentStore};
-use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
+use gantry_images::content::ContentStore;
+use gantry_model::digest::Digest;
 
 pub mod access;
+mod cache;
 mod claim;
 pub mod collect;
+mod gate;
 mod http;
 pub mod manifest;
+mod outbox;
 pub mod problem;
 mod range;
+pub mod remote;
+mod replication;
 pub mod repository;
+mod serve;
 mod stamp;
+mod storage;
 pub mod tls;
 pub mod upload;
 
 pub use access::{Access, Tokens, Users, Way};
+use cache::Cache;
 use claim::Claims;
 pub use collect::{Collected, Retention, Waste};
+use gate::Gate;
+use outbox::Outbox;
+use problem::Problem;
+use remote::{Link, Relation};
+pub use remote::{Reach, Remote};
 use repository::Repositories;
+use storage::{InBucket, InFolder, Storage};
 pub use tls::Tls;
 use upload::Uploads;
 
@@ -46,13 +62,50 @@ pub struct Options {
     /// Which untagged manifests are kept; all of them if `None`. Services are pinned by digest, so choose an
     /// age longer than any rollout.
     pub untagged: Option<Retention>,
+    /// Whether clients are sent to the bucket for blobs, with a signed address.
+    pub redirect: bool,
 }
 
 impl Default for Options {
     fn default() -> Options {
         let hour = Duration::from_secs(3600);
-        Options { collect_every: hour, blob_grace: 6 * hour, untagged: None }
+        Options { collect_every: hour, blob_grace: 6 * hour, untagged: None, redirect: true }
     }
+}
+
+/// What a registry is for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It takes pushes, and copies them to these registries.
+    Origin(Vec<Remote>),
+    /// It fetches what clients pull.
+    Cache {
+        /// From where.
+        upstream: Remote,
+        /// How long an image stays after its last pull.
+        keep: Duration,
+    },
+    /// It only serves pulls. Any number of these can share a bucket with the registry that writes.
+    ReadOnly,
+}
+
+impl Default for Role {
+    fn default() -> Role {
+        Role::Origin(Vec::new())
+    }
+}
+
+/// All that a registry is opened with.
+#[derive(Clone, Debug, Default)]
+pub struct Setup {
+    /// How it looks after itself.
+    pub options: Options,
+    /// Where its images are, if not in its folder.
+    pub bucket: Option<gantry_s3::Address>,
+    /// What it is for.
+    pub role: Role,
+    /// How it reaches other registries.
+    pub reach: Reach,
 }
 
 /// How long open answers may take when the registry stops.
@@ -78,55 +131,122 @@ pub struct Usage {
     pub bytes: u64,
 }
 
-/// A registry over one folder.
+/// A registry over one storage.
 #[derive(Debug)]
 pub struct Registry {
-    pub(crate) content: ContentStore,
+    pub(crate) storage: Arc<dyn Storage>,
     pub(crate) repositories: Repositories,
     pub(crate) uploads: Uploads,
-    /// Held for reading while references to blobs are checked and made, and for writing while blobs are
-    /// removed.
-    pub(crate) gate: RwLock<()>,
+    /// Keeps blobs and manifests while references to them are checked and made.
+    pub(crate) gate: Gate<Digest>,
     /// What pushes under way rely on.
     pub(crate) claims: Claims,
     /// Held by a collection: two at the same time would only disturb each other.
     pub(crate) collecting: Mutex<()>,
     pub(crate) options: Options,
+    /// The folder of temporary files.
+    pub(crate) spool: PathBuf,
+    pub(crate) cache: Option<Arc<Cache>>,
+    pub(crate) outboxes: Vec<Arc<Outbox>>,
+    pub(crate) is_read_only: bool,
+    /// Whether the storage may still have the outboxes of former replicas.
+    has_former_outboxes: AtomicBool,
 }
 
 impl Registry {
     /// Opens or creates a registry in `dir` with default options.
-    pub fn open(dir: impl AsRef<Path>) -> Result<Arc<Registry>, ContentError> {
-        Registry::open_with(dir, Options::default())
+    pub fn open(dir: impl AsRef<Path>) -> Result<Arc<Registry>, Problem> {
+        Registry::open_with(dir, Setup::default())
     }
 
-    /// Opens or creates a registry in `dir`. Uploads of an earlier process are gone, so clients start them
-    /// again.
-    pub fn open_with(dir: impl AsRef<Path>, options: Options) -> Result<Arc<Registry>, ContentError> {
-        let dir = dir.as_ref();
+    /// Opens or creates a registry. With a bucket, `dir` holds only temporary files, and the caller must be a blocking task
+    /// of a runtime. A bucket that has an outage is waited for later. Uploads of an earlier process are gone, so clients
+    /// start them again. Blocks.
+    pub fn open_with(dir: impl AsRef<Path>, setup: Setup) -> Result<Arc<Registry>, Problem> {
+        let (dir, Setup { options, bucket, role, reach }) = (dir.as_ref(), setup);
         let content = ContentStore::open(dir)?;
-        content.expire_partials(SystemTime::now() + Duration::from_secs(1))?;
-        let repositories = Repositories::open(&dir.join("repositories"), &content)?;
-        let (uploads, gate, collecting) = Default::default();
-        let claims = Claims::new();
-        Ok(Arc::new(Registry { content, repositories, uploads, gate, claims, collecting, options }))
+        let (spool, is_read_only) = (content.tmp().to_owned(), role == Role::ReadOnly);
+        let link = |remote, relation| Link::new(remote, relation, reach.clone());
+        let (replicas, cache) = match role {
+            Role::Origin(replicas) => {
+                (replicas.into_iter().map(|it| link(it, Relation::Replica)).collect(), None)
+            }
+            Role::Cache { upstream, keep } => {
+                (Ok(Vec::new()), Some(Arc::new(Cache::new(link(upstream, Relation::Upstream)?, keep))))
+            }
+            Role::ReadOnly => (Ok(Vec::new()), None),
+        };
+        let replicas: Vec<Link> = replicas?;
+        let storage: Arc<dyn Storage> = match &bucket {
+            None => Arc::new(InFolder::open(dir, content)?),
+            Some(address) => {
+                let bucket = InBucket::open(address, dir, &spool)?;
+                match if is_read_only { bucket.is_new().map(drop) } else { bucket.hold() } {
+                    Err(problem) if problem.may_pass() => {
+                        tracing::warn!(%problem, "the registry starts all the same")
+                    }
+                    other => other?,
+                }
+                Arc::new(bucket)
+            }
+        };
+        Ok(Arc::new(Registry {
+            repositories: Repositories(Arc::clone(&storage)),
+            outboxes: replicas
+                .into_iter()
+                .map(|link| Arc::new(Outbox::new(link, Arc::clone(&storage))))
+                .collect(),
+            storage,
+            uploads: Uploads::default(),
+            gate: Gate::new(),
+            claims: Claims::new(),
+            collecting: Mutex::default(),
+            options,
+            spool,
+            cache,
+            is_read_only,
+            has_former_outboxes: AtomicBool::new(true),
+        }))
     }
 
-    /// Its blobs.
-    pub fn content(&self) -> &ContentStore {
-        &self.content
+    /// Removes the outboxes of former replicas, before the first change that they would miss. Blocks.
+    pub(crate) fn forget_former_replicas(&self) -> Result<(), Problem> {
+        if self.has_former_outboxes.load(Ordering::Relaxed) {
+            outbox::forget_others(self.storage.as_ref(), &self.outboxes)?;
+            self.has_former_outboxes.store(false, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
-    /// What it holds now. Looks at each file, so it takes a moment.
-    pub fn usage(&self) -> Result<Usage, problem::Problem> {
-        let blobs = self.content.list()?;
-        // One that is being removed has no size any more.
-        let bytes = blobs.iter().filter_map(|digest| self.content.size(digest).ok()).sum();
+    /// Leaves the bucket to the next registry. [`Registry::serve`] does this at its end. Blocks.
+    pub fn close(&self) -> Result<(), Problem> {
+        self.storage.release()
+    }
+
+    /// Runs what blocks on a thread of its own.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Registry) -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let registry = Arc::clone(self);
+        let done = tokio::task::spawn_blocking(move || work(&registry)).await;
+        done.map_err(|error| Problem::Storage(Box::new(error)))?
+    }
+
+    /// What it holds now. Looks at each blob, so it takes a moment. Blocks.
+    pub fn usage(&self) -> Result<Usage, Problem> {
+        let blobs = self.storage.blobs()?;
+        let bytes = blobs.iter().map(|(_, stat)| stat.size).sum();
         Ok(Usage { repositories: self.repositories.names()?.len(), blobs: blobs.len(), bytes })
     }
 
+    /// The replicas, each with the number of changes that wait for it. Blocks.
+    pub fn backlog(&self) -> Result<Vec<(Remote, usize)>, Problem> {
+        self.outboxes.iter().map(|outbox| Ok((outbox.link.remote.clone(), outbox.entries()?.len()))).collect()
+    }
+
     /// The names of the repositories, each with its tags.
-    pub fn tags(&self) -> Result<Vec<(String, Vec<String>)>, problem::Problem> {
+    pub fn tags(&self) -> Result<Vec<(String, Vec<String>)>, Problem> {
         let names = self.repositories.names()?.into_iter();
         names.map(|name| Ok((name.as_str().to_owned(), self.repositories.tags(&name)?))).collect()
     }
@@ -135,58 +255,4 @@ impl Registry {
     pub fn router(self: &Arc<Self>, access: Arc<Access>) -> axum::Router {
         http::router(Arc::clone(self), access)
     }
-
-    /// Serves on a listener, and collects garbage by the timer, until `stop` is cancelled. Open answers then
-    /// have [`FAREWELL`] to finish.
-    pub async fn serve(
-        self: &Arc<Self>,
-        listener: TcpListener,
-        front: Front,
-        stop: CancellationToken,
-    ) -> std::io::Result<()> {
-        let timer = tokio::spawn(Arc::clone(self).collect_by_timer(stop.clone()));
-        let router = self.router(Arc::new(front.access));
-        let served = match front.tls {
-            None => serve_until(listener, router, stop.clone()).await,
-            Some(tls) => match tls.listen(listener) {
-                Ok(listener) => serve_until(listener, router, stop.clone()).await,
-                Err(error) => Err(error),
-            },
-        };
-        // The listener may have failed by itself.
-        stop.cancel();
-        if timer.await.is_err() {
-            tracing::error!("the timer of the registry's collection panicked");
-        }
-        served
-    }
-
-    async fn collect_by_timer(self: Arc<Self>, stop: CancellationToken) {
-        let mut timer = tokio::time::interval(self.options.collect_every);
-        // The first tick comes at once, but a registry that has just started has other work.
-        timer.tick().await;
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                _ = timer.tick() => {}
-            }
-            let registry = Arc::clone(&self);
-            let grace = self.options.blob_grace;
-            match tokio::task::spawn_blocking(move || registry.collect(grace)).await {
-                Ok(Ok(done)) => {
-                    let Collected { manifests, blobs, bytes, .. } = done;
-                    tracing::info!(manifests, blobs, bytes, "registry collected");
-                }
-                Ok(Err(error)) => tracing::error!(%error, "collection of the registry"),
-                Err(_) => tracing::error!("collection of the registry panicked"),
-            }
-        }
-    }
-}
-
-async fn serve_until<L>(listener: L, router: axum::Router, stop: CancellationToken) -> std::io::Result<()>
-where
-    L: axum::serve::Listener<Addr = std::net::SocketAddr>,
-{
-    axum::serve(listener, router).with_graceful_shutdown(stop.cancelled_owned()).await
 }

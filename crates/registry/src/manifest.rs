@@ -1,7 +1,9 @@
 //! Manifests are the only documents that the registry understands: everything that they refer to must be
 //! here, and stays.
 
-use std::sync::PoisonError;
+use std::fmt;
+use std::sync::Arc;
+use std::time::SystemTime;
 
 use gantry_images::oci::{
     self, DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, Index, MAX_MANIFEST, Manifest, OCI_INDEX, OCI_MANIFEST,
@@ -11,6 +13,7 @@ use gantry_model::json;
 use gantry_model::reference::valid_tag;
 
 use crate::Registry;
+use crate::outbox::{Act, Change, Note};
 use crate::problem::Problem;
 use crate::repository::Name;
 
@@ -39,6 +42,24 @@ impl Selector {
     }
 }
 
+impl fmt::Display for Selector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Selector::Tag(tag) => f.write_str(tag),
+            Selector::Digest(digest) => digest.fmt(f),
+        }
+    }
+}
+
+/// Who makes a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Author {
+    /// A client. The replicas hear of it.
+    Client,
+    /// Another registry, whose change is not passed on.
+    Registry,
+}
+
 /// What a manifest refers to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct References {
@@ -50,6 +71,13 @@ pub struct References {
     pub subject: Option<Digest>,
 }
 
+impl References {
+    /// The blobs and the manifests.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Digest> {
+        self.blobs.iter().chain(&self.manifests)
+    }
+}
+
 /// A manifest as it is served.
 #[derive(Clone, Debug)]
 pub struct Served {
@@ -59,6 +87,8 @@ pub struct Served {
     pub media_type: String,
     /// Its size in bytes.
     pub size: u64,
+    /// When it was stored or touched.
+    pub time: SystemTime,
 }
 
 /// A manifest that was stored.
@@ -112,26 +142,47 @@ fn check_head(schema: u32, own: Option<&str>, sent: &str) -> Result<()> {
 
 impl Registry {
     /// Finds a manifest.
-    pub fn find_manifest(&self, name: &Name, selector: &Selector) -> Result<Served> {
-        let unknown = |what: String| match self.repositories.exists(name) {
-            true => Problem::ManifestUnknown(what),
-            false => Problem::NameUnknown(name.as_str().to_owned()),
-        };
-        let digest = match selector {
-            Selector::Digest(digest) => *digest,
-            Selector::Tag(tag) => {
-                self.repositories.tag(name, tag).ok_or_else(|| unknown(format!("tag {tag}")))?
-            }
-        };
-        let found = self.repositories.manifest(name, &digest);
-        let (media_type, _) = found.ok_or_else(|| unknown(digest.to_string()))?;
-        let size = self.content.size(&digest).map_err(|_| unknown(digest.to_string()))?;
-        Ok(Served { digest, media_type, size })
+    pub(crate) async fn find(self: &Arc<Self>, name: &Name, selector: &Selector) -> Result<Option<Served>> {
+        let (name, selector) = (name.clone(), selector.clone());
+        self.blocking(move |registry| {
+            let digest = match selector {
+                Selector::Digest(digest) => Some(digest),
+                Selector::Tag(tag) => registry.repositories.tag(&name, &tag)?,
+            };
+            let Some(digest) = digest else { return Ok(None) };
+            let Some((media_type, time)) = registry.repositories.manifest(&name, &digest)? else {
+                return Ok(None);
+            };
+            Ok(registry.storage.stat(&digest)?.map(|stat| Served {
+                digest,
+                media_type,
+                size: stat.size,
+                time,
+            }))
+        })
+        .await
     }
 
-    /// Reads a manifest, verified.
+    /// Reads a manifest, verified. Blocks.
     pub fn read_manifest(&self, digest: &Digest) -> Result<Vec<u8>> {
-        Ok(self.content.read(digest, MAX_MANIFEST)?)
+        self.storage.document(digest, MAX_MANIFEST)
+    }
+
+    /// The same, but a manifest that is missing or damaged is `None`. A storage that fails is still an error.
+    fn read_if_sound(&self, digest: &Digest) -> Result<Option<Vec<u8>>> {
+        match self.read_manifest(digest) {
+            Err(error @ (Problem::BlobUnknown(_) | Problem::DigestInvalid(_))) => {
+                tracing::error!(%digest, %error, "a manifest of the registry can't be read");
+                Ok(None)
+            }
+            other => other.map(Some),
+        }
+    }
+
+    /// What a stored manifest refers to; nothing if it is missing or damaged. Blocks.
+    pub(crate) fn references_of(&self, digest: &Digest, media_type: &str) -> Result<References> {
+        let content = self.read_if_sound(digest)?;
+        Ok(content.and_then(|content| references(media_type, &content).ok()).unwrap_or_default())
     }
 
     /// Checks and stores a manifest. Everything that it refers to must be in the repository. Blocks.
@@ -141,6 +192,7 @@ impl Registry {
         selector: &Selector,
         media_type: &str,
         content: &[u8],
+        author: Author,
     ) -> Result<Accepted> {
         let digest = Digest::of(content);
         if let Selector::Digest(expected) = selector
@@ -150,30 +202,21 @@ impl Registry {
             return Err(Problem::DigestInvalid(text));
         }
         let references = references(media_type, content)?;
-        // Between the check and the record, no blob is removed.
-        let _gate = self.gate.read().unwrap_or_else(PoisonError::into_inner);
+        // Between the check and the record, none of them is removed.
+        let _pass = self.gate.keep(references.all().copied().chain([digest]));
         for blob in &references.blobs {
-            if !self.repositories.has_blob(name, blob) || self.content.touch(blob).is_err() {
+            if !self.repositories.has_blob(name, blob)? || !self.storage.touch(blob)? {
                 return Err(Problem::ManifestBlobUnknown(blob.to_string()));
             }
         }
         for child in &references.manifests {
-            if self.repositories.manifest(name, child).is_none() || self.content.touch(child).is_err() {
+            if self.repositories.manifest(name, child)?.is_none() || !self.storage.touch(child)? {
                 return Err(Problem::ManifestBlobUnknown(child.to_string()));
             }
         }
-        self.content.put(content)?;
-        if let Some(subject) = &references.subject {
-            self.repositories.put_referrer(name, subject, &digest)?;
-        }
-        self.repositories.put_manifest(name, &digest, media_type)?;
-        if let Selector::Tag(tag) = selector {
-            self.count_from_now(name, tag, &digest)?;
-            self.repositories.put_tag(name, tag, &digest)?;
-        }
-        // Only now: a collection that starts to mark sees either the manifest or the claims.
-        let relied = references.blobs.iter().chain(&references.manifests);
-        self.claims.fulfil(name, relied.chain([&digest]));
+        let tags = if let Selector::Tag(tag) = selector { vec![tag.clone()] } else { Vec::new() };
+        let _notes = self.note(name, Act::Push, Some(digest), tags, author)?;
+        self.store_manifest(name, selector, media_type, content, &references)?;
         if matches!(selector, Selector::Digest(_)) && references.subject.is_none() {
             // It may belong to an index that has not arrived yet.
             self.claims.make(name, &digest);
@@ -181,49 +224,119 @@ impl Registry {
         Ok(Accepted { digest, subject: references.subject })
     }
 
-    /// Takes a tag or a manifest away. Blocks.
-    pub fn delete_manifest(&self, name: &Name, selector: &Selector) -> Result<()> {
-        match selector {
-            Selector::Tag(tag) => {
-                self.count_from_now(name, tag, &Digest::of(b""))?;
-                match self.repositories.remove_tag(name, tag)? {
-                    true => Ok(()),
-                    false => Err(Problem::ManifestUnknown(format!("tag {tag}"))),
-                }
-            }
-            Selector::Digest(digest) => self.forget_manifest(name, digest),
-        }
+    /// Stores a manifest of the upstream, without what it refers to. Blocks.
+    pub(crate) fn cache_manifest(
+        &self,
+        name: &Name,
+        selector: &Selector,
+        kind: &str,
+        content: &[u8],
+    ) -> Result<()> {
+        self.store_manifest(name, selector, kind, content, &references(kind, content)?)
     }
 
-    /// From now on, the manifest that loses this tag ages: the retention counts from the loss of the last
-    /// tag.
-    fn count_from_now(&self, name: &Name, tag: &str, next: &Digest) -> Result<()> {
-        match self.repositories.tag(name, tag).filter(|former| former != next) {
-            Some(former) => self.repositories.touch_manifest(name, &former),
+    fn store_manifest(
+        &self,
+        name: &Name,
+        selector: &Selector,
+        media_type: &str,
+        content: &[u8],
+        references: &References,
+    ) -> Result<()> {
+        let digest = Digest::of(content);
+        let _pass = self.gate.keep([digest]);
+        let mut intake = self.storage.intake()?;
+        intake.append(content)?;
+        intake.commit(&digest)?;
+        if let Some(subject) = &references.subject {
+            self.repositories.put_referrer(name, subject, &digest)?;
+        }
+        let recorded = self.repositories.put_manifest(name, &digest, media_type).and_then(|()| {
+            let Selector::Tag(tag) = selector else { return Ok(()) };
+            // From now on, the manifest that loses the tag ages: the retention counts from the loss of the last tag.
+            if let Some(former) = self.repositories.tag(name, tag)?.filter(|former| *former != digest) {
+                self.touch_manifest(name, &former)?;
+            }
+            self.repositories.put_tag(name, tag, &digest)
+        });
+        let relied = references.all().chain([&digest]);
+        match recorded {
+            // Only now: a collection that starts to mark sees either the manifest or the claims.
+            Ok(()) => self.claims.fulfil(name, relied),
+            // A write that has failed may have happened, or may still happen.
+            Err(_) => relied.for_each(|digest| self.claims.make(name, digest)),
+        }
+        recorded
+    }
+
+    /// Gives a manifest the current time, as if it was just stored. Does nothing if it is missing. Blocks.
+    pub(crate) fn touch_manifest(&self, name: &Name, digest: &Digest) -> Result<()> {
+        let _pass = self.gate.keep([*digest]);
+        match self.repositories.manifest(name, digest)? {
+            Some((media_type, _)) => self.repositories.put_manifest(name, digest, &media_type),
             None => Ok(()),
         }
     }
 
-    pub(crate) fn forget_manifest(&self, name: &Name, digest: &Digest) -> Result<()> {
-        let known = self.repositories.manifest(name, digest);
-        let (media_type, _) = known.ok_or_else(|| Problem::ManifestUnknown(digest.to_string()))?;
-        let subject = self
-            .read_manifest(digest)
-            .and_then(|content| references(&media_type, &content))
-            .map_or(None, |references| references.subject);
-        self.repositories.remove_manifest(name, digest)?;
-        if let Some(subject) = subject {
-            self.repositories.remove_referrer(name, &subject, digest)?;
+    /// Tells the outboxes of a change that is about to be made.
+    fn note(
+        &self,
+        name: &Name,
+        act: Act,
+        digest: Option<Digest>,
+        tags: Vec<String>,
+        author: Author,
+    ) -> Result<Vec<Note<'_>>> {
+        self.forget_former_replicas()?;
+        let change = Change { repository: name.as_str().to_owned(), act, digest, tags };
+        self.outboxes.iter().filter(|_| author == Author::Client).map(|outbox| outbox.note(&change)).collect()
+    }
+
+    /// Takes a tag or a manifest away. Blocks.
+    pub fn delete_manifest(&self, name: &Name, selector: &Selector, author: Author) -> Result<()> {
+        match selector {
+            Selector::Tag(tag) => {
+                let former = self.repositories.tag(name, tag)?;
+                let former = former.ok_or_else(|| Problem::ManifestUnknown(format!("tag {tag}")))?;
+                let _notes = self.note(name, Act::Delete, None, vec![tag.clone()], author)?;
+                self.touch_manifest(name, &former)?;
+                self.repositories.remove_tag(name, tag)
+            }
+            Selector::Digest(digest) => {
+                let known = self.repositories.manifest(name, digest)?;
+                let (media_type, _) = known.ok_or_else(|| Problem::ManifestUnknown(digest.to_string()))?;
+                let subject = self.references_of(digest, &media_type)?.subject;
+                let tags = self.repositories.tagged(name)?.remove(digest).unwrap_or_default();
+                let _notes = self.note(name, Act::Delete, Some(*digest), tags.clone(), author)?;
+                self.forget_manifest(name, digest, &tags, subject)
+            }
         }
-        Ok(())
+    }
+
+    /// Removes a manifest from the repository, with those of these tags that still lead to it.
+    pub(crate) fn forget_manifest(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        tags: &[String],
+        subject: Option<Digest>,
+    ) -> Result<()> {
+        // Tags go first: a tag that leads nowhere would be worse than a manifest without a tag.
+        for tag in tags {
+            if self.repositories.tag(name, tag)? == Some(*digest) {
+                self.repositories.remove_tag(name, tag)?;
+            }
+        }
+        self.repositories.remove_manifest(name, digest)?;
+        subject.map_or(Ok(()), |subject| self.repositories.remove_referrer(name, &subject, digest))
     }
 
     /// Descriptors of the manifests about a subject, as the referrers API lists them. Blocks.
     pub fn list_referrers(&self, name: &Name, subject: &Digest) -> Result<Vec<Descriptor>> {
         let mut list = Vec::new();
         for digest in self.repositories.referrers(name, subject)? {
-            let Some((media_type, _)) = self.repositories.manifest(name, &digest) else { continue };
-            let Ok(content) = self.read_manifest(&digest) else { continue };
+            let Some((media_type, _)) = self.repositories.manifest(name, &digest)? else { continue };
+            let Some(content) = self.read_if_sound(&digest)? else { continue };
             let mut descriptor = Descriptor::new(&media_type, digest, content.len() as u64);
             let Ok(document) = serde_json::from_slice::<serde_json::Value>(&content) else { continue };
             let text = |value: &serde_json::Value| value.as_str().map(str::to_owned);

@@ -68,12 +68,32 @@ pub enum Problem {
     /// The client went away or sent a malformed body.
     #[error("the request's body could not be read")]
     Body(#[source] io::Error),
+    /// This registry takes no changes; the text says why.
+    #[error("this registry takes no pushes: {0}")]
+    ReadOnly(&'static str),
+    /// Another registry has refused.
+    #[error("{0}")]
+    Denied(String),
+    /// The request may succeed later; the text says what it waits for.
+    #[error("{0}")]
+    Waiting(String),
+    /// Another registry writes to the storage.
+    #[error("{0}")]
+    Taken(String),
+    /// The bucket has refused, or has lost something.
+    #[error("the bucket has failed: {0}")]
+    Bucket(String),
     /// The store failed.
     #[error("storage failed")]
     Storage(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 impl Problem {
+    /// Whether the same request may succeed later.
+    pub fn may_pass(&self) -> bool {
+        matches!(self, Problem::Waiting(_))
+    }
+
     fn status(&self) -> StatusCode {
         match self {
             Problem::BlobUnknown(_)
@@ -91,8 +111,10 @@ impl Problem {
             Problem::OutOfOrder { .. } | Problem::Range(_) => StatusCode::RANGE_NOT_SATISFIABLE,
             Problem::ManifestTooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Problem::Unauthorized(_) => StatusCode::UNAUTHORIZED,
-            Problem::Unsupported => StatusCode::METHOD_NOT_ALLOWED,
-            Problem::Storage(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            Problem::Denied(_) => StatusCode::FORBIDDEN,
+            Problem::Unsupported | Problem::ReadOnly(_) => StatusCode::METHOD_NOT_ALLOWED,
+            Problem::Waiting(_) | Problem::Taken(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Problem::Storage(_) | Problem::Bucket(_) => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
 
@@ -113,10 +135,12 @@ impl Problem {
             Problem::Unauthorized(_) => "UNAUTHORIZED",
             // This is the distribution project's code, because the specification has none.
             Problem::PageSize(_) => "PAGINATION_NUMBER_INVALID",
-            Problem::Unsupported => "UNSUPPORTED",
+            Problem::Waiting(_) | Problem::Taken(_) => "UNAVAILABLE",
+            Problem::Denied(_) => "DENIED",
+            Problem::Unsupported | Problem::ReadOnly(_) => "UNSUPPORTED",
             Problem::NotFound => "NOT_FOUND",
             Problem::Range(_) => "RANGE_INVALID",
-            Problem::Storage(_) => "UNKNOWN",
+            Problem::Storage(_) | Problem::Bucket(_) => "UNKNOWN",
         }
     }
 }
@@ -132,11 +156,26 @@ impl From<ContentError> for Problem {
     }
 }
 
+impl From<gantry_s3::Error> for Problem {
+    fn from(error: gantry_s3::Error) -> Problem {
+        let text = gantry_model::error::chain(&error);
+        match error.cause {
+            gantry_s3::Cause::Spool(_) => Problem::Storage(Box::new(error)),
+            cause if cause.is_transient() => {
+                Problem::Waiting(format!("the registry waits for its bucket: {text}"))
+            }
+            _ => Problem::Bucket(text),
+        }
+    }
+}
+
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         if let Problem::Storage(source) = &self {
             // The client learns only that the operation failed. Paths and causes belong in the log.
             tracing::error!(cause = gantry_model::error::chain(source.as_ref()), "registry storage failed");
+        } else if self.status().is_server_error() {
+            tracing::warn!(cause = %self, "a request to the registry has failed");
         }
         let body = json!({"errors": [{"code": self.code(), "message": self.to_string(), "detail": null}]});
         let mut response = (self.status(), Json(body)).into_response();

@@ -2,17 +2,22 @@
 //!
 //! Clients that have most of a zstd:chunked layer already ask for hundreds of small parts in one request.
 
-use std::collections::VecDeque;
-use std::io::{self, SeekFrom};
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::stream::{self, Stream};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use gantry_images::client::Pieces;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, StatusCode};
-use tokio::fs::File;
-use tokio::io::{AsyncReadExt, AsyncSeekExt};
+
+/// Gives any bytes of one blob.
+pub(crate) type Source = Arc<dyn Fn(Range<u64>) -> Pieces + Send + Sync>;
 
 /// The media type of every blob, whatever it contains.
 const BYTES: &str = "application/octet-stream";
@@ -92,12 +97,12 @@ fn part(range: &str, size: u64) -> Option<Option<Part>> {
 }
 
 /// An answer with parts of a blob. One part is sent as it is, several as `multipart/byteranges` (RFC 9110,
-/// 14.6). Without a file, only the head is made.
-pub(crate) fn partial(file: Option<File>, parts: &[Part], size: u64) -> Response {
-    let mut pieces = VecDeque::new();
+/// 14.6). Without a source, only the head is made.
+pub(crate) fn partial(source: Option<Source>, parts: &[Part], size: u64) -> Response {
+    let mut pieces = Vec::new();
     let mut kind = BYTES.to_owned();
     if let [part] = parts {
-        pieces.push_back(Piece::Blob(*part));
+        pieces.push(Piece::Blob(*part));
     } else {
         let boundary = boundary();
         for part in parts {
@@ -105,11 +110,11 @@ pub(crate) fn partial(file: Option<File>, parts: &[Part], size: u64) -> Response
             let head = format!("\r\n--{boundary}\r\nContent-Type: {BYTES}\r\nContent-Range: {shown}\r\n\r\n");
             pieces.extend([Piece::Text(head), Piece::Blob(*part)]);
         }
-        pieces.push_back(Piece::Text(format!("\r\n--{boundary}--\r\n")));
+        pieces.push(Piece::Text(format!("\r\n--{boundary}--\r\n")));
         kind = format!("multipart/byteranges; boundary={boundary}");
     }
     let length: u64 = pieces.iter().map(Piece::length).sum();
-    let body = file.map_or_else(Body::empty, |file| Body::from_stream(send(file, pieces)));
+    let body = source.map_or_else(Body::empty, |source| send(source, pieces));
     let mut response = Response::new(body);
     *response.status_mut() = StatusCode::PARTIAL_CONTENT;
     let headers = response.headers_mut();
@@ -123,9 +128,9 @@ pub(crate) fn partial(file: Option<File>, parts: &[Part], size: u64) -> Response
 }
 
 /// A whole blob.
-pub(crate) fn whole(file: Option<File>, size: u64) -> Response {
-    let pieces = VecDeque::from([Piece::Blob(Part { start: 0, length: size })]);
-    let body = file.map_or_else(Body::empty, |file| Body::from_stream(send(file, pieces)));
+pub(crate) fn whole(source: Option<Source>, size: u64) -> Response {
+    let pieces = vec![Piece::Blob(Part { start: 0, length: size })];
+    let body = source.map_or_else(Body::empty, |source| send(source, pieces));
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(BYTES));
     response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(size));
@@ -155,36 +160,29 @@ impl Piece {
     }
 }
 
-fn send(mut file: File, pieces: VecDeque<Piece>) -> impl Stream<Item = io::Result<Bytes>> {
-    file.set_max_buf_size(usize::try_from(PIECE).unwrap_or(usize::MAX));
-    stream::try_unfold((file, pieces, None), |(mut file, mut pieces, place)| async move {
-        loop {
-            match pieces.front_mut() {
-                None => return Ok(None),
-                Some(Piece::Text(text)) => {
-                    let text = Bytes::from(std::mem::take(text));
-                    pieces.pop_front();
-                    return Ok(Some((text, (file, pieces, place))));
-                }
-                Some(Piece::Blob(part)) if part.length == 0 => drop(pieces.pop_front()),
-                Some(Piece::Blob(part)) => {
-                    if place != Some(part.start) {
-                        file.seek(SeekFrom::Start(part.start)).await?;
-                    }
-                    let wanted = usize::try_from(part.length.min(PIECE)).unwrap_or(usize::MAX);
-                    let mut buffer = bytes::BytesMut::with_capacity(wanted);
-                    let count = (&mut file).take(wanted as u64).read_buf(&mut buffer).await? as u64;
-                    if count == 0 {
-                        return Err(io::ErrorKind::UnexpectedEof.into());
-                    }
-                    part.start += count;
-                    part.length -= count;
-                    let place = Some(part.start);
-                    return Ok(Some((buffer.freeze(), (file, pieces, place))));
-                }
-            }
-        }
-    })
+fn send(source: Source, pieces: Vec<Piece>) -> Body {
+    let bytes = stream::iter(pieces).flat_map(move |piece| match piece {
+        Piece::Text(text) => stream::iter([Ok(Bytes::from(text))]).boxed(),
+        Piece::Blob(part) => source(part.start..part.start + part.length),
+    });
+    // The client only sees that the connection breaks.
+    Body::from_stream(bytes.inspect_err(|error| {
+        tracing::warn!(error = gantry_model::error::chain(error), "a blob is not sent to its end");
+    }))
+}
+
+/// Streams bytes of a file.
+pub(crate) fn of_file(file: Arc<File>, range: Range<u64>) -> Pieces {
+    let end = range.end;
+    let read = move |start: u64| {
+        let file = Arc::clone(&file);
+        let read = tokio::task::spawn_blocking(move || {
+            let mut piece = vec![0; PIECE.min(end - start) as usize];
+            file.read_exact_at(&mut piece, start).map(|()| Bytes::from(piece))
+        });
+        async move { read.await.map_err(io::Error::other)? }
+    };
+    stream::iter(range.step_by(PIECE as usize)).then(read).boxed()
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use bytes::Bytes;
-use gantry_images::content::{ContentError, Ingest, Stored};
 use gantry_model::digest::Digest;
 use http_body_util::BodyExt;
 use tokio::sync::mpsc;
@@ -15,11 +14,12 @@ use tokio::sync::mpsc;
 use crate::Registry;
 use crate::problem::Problem;
 use crate::repository::Name;
+use crate::storage::Intake;
 
 type Result<T> = std::result::Result<T, Problem>;
 
-/// Pieces between the network and the disk.
-const PIECES: usize = 16;
+/// Pieces between the network and the disk. More would cost memory for each push.
+const PIECES: usize = 2;
 /// How long a client may be silent within a request.
 const STALL: Duration = Duration::from_secs(120);
 /// The most uploads that may be open at a time. Each holds a descriptor and a file.
@@ -33,7 +33,7 @@ pub struct Uploads(Mutex<HashMap<String, Session>>);
 struct Session {
     name: Name,
     /// Empty once the upload is finished or cancelled.
-    ingest: Arc<tokio::sync::Mutex<Option<Ingest>>>,
+    intake: Arc<tokio::sync::Mutex<Option<Box<dyn Intake>>>>,
     used: Instant,
 }
 
@@ -42,13 +42,13 @@ struct Session {
 pub struct Open {
     /// Its id, part of its address.
     pub id: String,
-    ingest: tokio::sync::OwnedMutexGuard<Option<Ingest>>,
+    intake: tokio::sync::OwnedMutexGuard<Option<Box<dyn Intake>>>,
 }
 
 impl Open {
     /// How many bytes are there.
     pub fn offset(&self) -> u64 {
-        self.ingest.as_ref().map_or(0, Ingest::length)
+        self.intake.as_ref().map_or(0, |intake| intake.length())
     }
 }
 
@@ -65,17 +65,17 @@ impl Uploads {
 }
 
 impl Registry {
-    /// Opens an upload and returns its id.
+    /// Opens an upload and returns its id. Blocks.
     pub fn start_upload(&self, name: &Name) -> Result<String> {
         let mut random = [0u8; 16];
         getrandom::fill(&mut random).map_err(|error| Problem::Storage(Box::new(error)))?;
         let id = uuid(random);
-        let ingest = Arc::new(tokio::sync::Mutex::new(Some(self.content.ingest()?)));
+        let intake = Arc::new(tokio::sync::Mutex::new(Some(self.storage.intake()?)));
         let mut sessions = self.uploads.sessions();
         if sessions.len() >= MAX_OPEN {
             return Err(Problem::UploadInvalid("too many uploads are open".to_owned()));
         }
-        sessions.insert(id.clone(), Session { name: name.clone(), ingest, used: Instant::now() });
+        sessions.insert(id.clone(), Session { name: name.clone(), intake, used: Instant::now() });
         Ok(id)
     }
 
@@ -85,96 +85,119 @@ impl Registry {
         let session =
             sessions.get_mut(id).filter(|session| session.name == *name).ok_or(Problem::UploadUnknown)?;
         session.used = Instant::now();
-        let ingest = Arc::clone(&session.ingest).try_lock_owned();
-        let ingest =
-            ingest.map_err(|_| Problem::UploadInvalid("another request is writing to it".to_owned()))?;
-        if ingest.is_none() {
+        let intake = Arc::clone(&session.intake).try_lock_owned();
+        let intake =
+            intake.map_err(|_| Problem::UploadInvalid("another request is writing to it".to_owned()))?;
+        if intake.is_none() {
             return Err(Problem::UploadUnknown);
         }
-        Ok(Open { id: id.to_owned(), ingest })
+        Ok(Open { id: id.to_owned(), intake })
     }
 
-    /// Appends a request's body. The part that arrived before a client disconnected stays and counts.
-    pub async fn append(&self, open: &mut Open, body: Body) -> Result<()> {
-        let Some(ingest) = open.ingest.take() else { return Err(Problem::UploadUnknown) };
-        let received = receive(ingest, body).await;
-        let (ingest, result) = received.inspect_err(|_| {
+    /// Appends a request's body, which may name the digest of the whole blob. What has arrived before a client disconnected,
+    /// or before the storage had an outage, stays and counts.
+    pub async fn append(&self, open: &mut Open, digest: Option<Digest>, body: Body) -> Result<()> {
+        let Some(intake) = open.intake.take() else { return Err(Problem::UploadUnknown) };
+        let received = receive(intake, digest, body).await;
+        let (intake, result) = received.inspect_err(|_| {
             // The storage failed and the pieces are lost, so the upload cannot continue.
             self.uploads.sessions().remove(&open.id);
         })?;
-        *open.ingest = Some(ingest);
+        *open.intake = Some(intake);
         if let Some(session) = self.uploads.sessions().get_mut(&open.id) {
             session.used = Instant::now();
         }
         result
     }
 
-    /// Finishes an upload: verifies the digest, stores the blob and puts it into the repository.
-    pub async fn finish_upload(
-        self: &Arc<Self>,
-        name: &Name,
-        mut open: Open,
-        digest: Digest,
-    ) -> Result<Stored> {
-        let Some(ingest) = open.ingest.take() else { return Err(Problem::UploadUnknown) };
-        self.uploads.sessions().remove(&open.id);
-        let (registry, name) = (Arc::clone(self), name.clone());
-        run_blocking(move || registry.commit(&name, ingest, &digest)).await
+    /// Finishes an upload: verifies the digest, stores the blob and puts it into the repository. After an outage of the
+    /// storage, the upload stays open.
+    pub async fn finish_upload(self: &Arc<Self>, name: &Name, mut open: Open, digest: Digest) -> Result<()> {
+        let name = name.clone();
+        self.blocking(move |registry| {
+            let intake = open.intake.as_mut().ok_or(Problem::UploadUnknown)?;
+            let done = registry.commit(&name, intake.as_mut(), &digest);
+            if !done.as_ref().is_err_and(Problem::may_pass) {
+                registry.cancel_upload(open);
+            }
+            done
+        })
+        .await
     }
 
     /// Ends an upload without a blob.
     pub fn cancel_upload(&self, mut open: Open) {
-        drop(open.ingest.take());
+        drop(open.intake.take());
         self.uploads.sessions().remove(&open.id);
     }
 
-    fn commit(&self, name: &Name, ingest: Ingest, digest: &Digest) -> Result<Stored> {
-        // The collector must not run between storing the blob and recording its place in the repository.
-        let _gate = self.gate.read().unwrap_or_else(PoisonError::into_inner);
-        let stored = ingest.commit(Some(digest), None)?;
-        self.content.touch(digest)?;
-        self.repositories.link_blob(name, digest)?;
+    /// How many uploads are open.
+    pub fn open_uploads(&self) -> usize {
+        self.uploads.sessions().len()
+    }
+
+    /// Stores a blob, and puts it into the repository. Blocks.
+    pub(crate) fn commit(&self, name: &Name, intake: &mut dyn Intake, digest: &Digest) -> Result<()> {
+        // The collector must not come between storing the blob and recording its place in the repository.
+        let _pass = self.gate.keep([*digest]);
+        intake.commit(digest)?;
         self.claims.make(name, digest);
-        Ok(stored)
+        self.repositories.link_blob(name, digest)
     }
 
-    /// Whether the repository has a blob. If so, the client will not send it, so from now on the collector
-    /// spares it for a while.
-    pub fn promise(&self, name: &Name, digest: &Digest) -> bool {
-        let _gate = self.gate.read().unwrap_or_else(PoisonError::into_inner);
-        let there = self.repositories.has_blob(name, digest) && self.content.touch(digest).is_ok();
-        if there {
-            self.claims.make(name, digest);
+    /// The size of a blob, if the repository has it. Blocks.
+    pub(crate) fn blob_size(&self, name: &Name, digest: &Digest) -> Result<Option<u64>> {
+        match self.repositories.has_blob(name, digest)? {
+            true => Ok(self.storage.stat(digest)?.map(|stat| stat.size)),
+            false => Ok(None),
         }
-        there
     }
 
-    /// Adds a blob of another repository (or of any, if none is named) to this one; `false` if it is not
-    /// there.
+    /// The same for a client that will not send the blob if it is here. From now on the collector spares it for a while.
+    pub fn promise(&self, name: &Name, digest: &Digest) -> Result<Option<u64>> {
+        let _pass = self.gate.keep([*digest]);
+        let size = self.blob_size(name, digest)?;
+        if size.is_none() || !self.storage.touch(digest)? {
+            return Ok(None);
+        }
+        self.claims.make(name, digest);
+        Ok(size)
+    }
+
+    /// Adds a blob of another repository (or of this one, if none is named) to this one; `false` if it is not
+    /// there. Blocks.
     pub fn mount(&self, name: &Name, digest: &Digest, from: Option<&Name>) -> Result<bool> {
-        let _gate = self.gate.read().unwrap_or_else(PoisonError::into_inner);
-        let there = match from {
-            Some(from) => self.repositories.has_blob(from, digest),
-            None => self.repositories.has_blob(name, digest),
-        };
-        if !there || self.content.touch(digest).is_err() {
+        Ok(self.repositories.has_blob(from.unwrap_or(name), digest)? && self.adopt(name, digest)?)
+    }
+
+    /// Adds a blob of the storage to a repository; `false` if it is not there. Blocks.
+    pub(crate) fn adopt(&self, name: &Name, digest: &Digest) -> Result<bool> {
+        let _pass = self.gate.keep([*digest]);
+        if !self.storage.touch(digest)? {
             return Ok(false);
         }
-        self.repositories.link_blob(name, digest)?;
         self.claims.make(name, digest);
-        Ok(true)
+        self.repositories.link_blob(name, digest).map(|()| true)
     }
 }
 
 /// Writes a body to a blob on a thread that may block. Returns the blob whenever it is still usable.
-async fn receive(ingest: Ingest, mut body: Body) -> Result<(Ingest, Result<()>)> {
+pub(crate) async fn receive(
+    mut intake: Box<dyn Intake>,
+    digest: Option<Digest>,
+    mut body: Body,
+) -> Result<(Box<dyn Intake>, Result<()>)> {
     let (pieces, mut incoming) = mpsc::channel::<Bytes>(PIECES);
     let writer = tokio::task::spawn_blocking(move || {
-        let mut ingest = ingest;
+        digest.inspect(|digest| intake.foresee(digest));
         while let Some(piece) = incoming.blocking_recv() {
-            ingest.append(&piece)?;
+            match intake.append(&piece) {
+                Ok(()) => {}
+                Err(problem) if problem.may_pass() => return Ok((intake, Err(problem))),
+                Err(problem) => return Err(problem),
+            }
         }
-        Ok::<_, ContentError>(ingest)
+        Ok((intake, Ok(())))
     });
     let mut result = Ok(());
     loop {
@@ -199,15 +222,8 @@ async fn receive(ingest: Ingest, mut body: Body) -> Result<(Ingest, Result<()>)>
         }
     }
     drop(pieces);
-    let written = writer.await.map_err(|error| Problem::Storage(Box::new(error)))?;
-    Ok((written?, result))
-}
-
-/// Runs what blocks on a thread of its own.
-pub(crate) async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Problem::Storage(Box::new(error)))?
+    let (intake, written) = writer.await.map_err(|error| Problem::Storage(Box::new(error)))??;
+    Ok((intake, written.and(result)))
 }
 
 /// A version 4 UUID (RFC 9562).

@@ -1,11 +1,24 @@
-//! The distribution specification, request by request.
+//! The distribution specification, request by request, on both storages.
 
 mod support;
 
 use gantry_images::oci::{OCI_INDEX, OCI_MANIFEST};
 use gantry_model::digest::Digest;
+use gantry_registry::{Options, Setup};
 use serde_json::json;
-use support::Server;
+use support::{On, Server, on_both};
+
+on_both!(
+    blobs_come_in_one_piece_in_chunks_and_with_ranges_out,
+    lying_digests_and_cancelled_uploads_leave_nothing,
+    a_blob_that_breaks_off_in_its_only_request_leaves_nothing,
+    manifests_are_checked_before_they_are_taken,
+    lists_come_in_pages,
+    referrers_are_listed_and_forgotten,
+    a_deleted_manifest_takes_its_tags_and_later_its_blobs_along,
+    manifests_without_a_tag_go_only_if_that_is_wanted,
+    of_replaced_images_the_newest_stay_and_empty_names_go,
+);
 
 /// A manifest over one configuration and one layer.
 fn manifest(config: &Digest, layer: &Digest, extra: serde_json::Value) -> Vec<u8> {
@@ -30,9 +43,8 @@ async fn pushed(server: &Server, name: &str, tag: &str) -> Digest {
     Digest::of(&text)
 }
 
-#[tokio::test]
-async fn blobs_come_in_one_piece_in_chunks_and_with_ranges_out() {
-    let server = Server::start().await;
+async fn blobs_come_in_one_piece_in_chunks_and_with_ranges_out(on: On) {
+    let server = Server::on(on, Setup::default()).await;
     assert_eq!(server.send("GET", "/v2/", &[], b"").await.status, 200);
     let start = server.send("POST", "/v2/a/b/blobs/uploads/", &[], b"").await;
     assert_eq!(start.status, 202);
@@ -77,9 +89,8 @@ async fn blobs_come_in_one_piece_in_chunks_and_with_ranges_out() {
     assert_eq!(server.send("DELETE", &path, &[], b"").await.status, 404);
 }
 
-#[tokio::test]
-async fn lying_digests_and_cancelled_uploads_leave_nothing() {
-    let server = Server::start().await;
+async fn lying_digests_and_cancelled_uploads_leave_nothing(on: On) {
+    let server = Server::on(on, Setup::default()).await;
     let digest = Digest::of(b"promised");
     let path = format!("/v2/a/blobs/uploads/?digest={digest}");
     let lie = server.send("POST", &path, &[], b"something else").await;
@@ -96,10 +107,9 @@ async fn lying_digests_and_cancelled_uploads_leave_nothing() {
     assert_eq!(server.send("PATCH", &location, &[], b"x").await.code(), "BLOB_UPLOAD_UNKNOWN");
 }
 
-#[tokio::test]
-async fn a_blob_that_breaks_off_in_its_only_request_leaves_nothing() {
+async fn a_blob_that_breaks_off_in_its_only_request_leaves_nothing(on: On) {
     use tokio::io::AsyncWriteExt;
-    let server = Server::start().await;
+    let server = Server::on(on, Setup::default()).await;
     let path = format!("/v2/a/blobs/uploads/?digest={}", Digest::of(b"promised"));
     let head = format!("POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n");
     let mut client = tokio::net::TcpStream::connect(server.address).await.expect("connect");
@@ -118,9 +128,8 @@ async fn until(condition: impl Fn() -> bool) {
     }
 }
 
-#[tokio::test]
-async fn manifests_are_checked_before_they_are_taken() {
-    let server = Server::start().await;
+async fn manifests_are_checked_before_they_are_taken(on: On) {
+    let server = Server::on(on, Setup::default()).await;
     let digest = pushed(&server, "a", "1").await;
     let get = server.send("GET", "/v2/a/manifests/1", &[], b"").await;
     assert_eq!((get.status, get.header("Content-Type")), (200, OCI_MANIFEST));
@@ -150,9 +159,8 @@ async fn manifests_are_checked_before_they_are_taken() {
     assert_eq!(server.send("POST", "/v2/a/manifests/2", &[], b"").await.status, 405);
 }
 
-#[tokio::test]
-async fn lists_come_in_pages() {
-    let server = Server::start().await;
+async fn lists_come_in_pages(on: On) {
+    let server = Server::on(on, Setup::default()).await;
     for tag in ["a", "b", "c", "d"] {
         pushed(&server, "x/y", tag).await;
     }
@@ -172,9 +180,8 @@ async fn lists_come_in_pages() {
     assert_eq!((wrong.status, wrong.code().as_str()), (400, "PAGINATION_NUMBER_INVALID"));
 }
 
-#[tokio::test]
-async fn referrers_are_listed_and_forgotten() {
-    let server = Server::start().await;
+async fn referrers_are_listed_and_forgotten(on: On) {
+    let server = Server::on(on, Setup::default()).await;
     let subject = pushed(&server, "a", "1").await;
     let config = Digest::of(b"{}");
     let layer = Digest::of(b"layer");
@@ -201,9 +208,8 @@ async fn referrers_are_listed_and_forgotten() {
     assert_eq!(list.json()["manifests"], json!([]));
 }
 
-#[tokio::test]
-async fn a_deleted_manifest_takes_its_tags_and_later_its_blobs_along() {
-    let server = Server::start().await;
+async fn a_deleted_manifest_takes_its_tags_and_later_its_blobs_along(on: On) {
+    let server = Server::on(on, Setup::default()).await;
     let digest = pushed(&server, "a", "1").await;
     let path = format!("/v2/a/manifests/{digest}");
     assert_eq!(server.send("DELETE", &path, &[], b"").await.status, 202);
@@ -215,8 +221,7 @@ async fn a_deleted_manifest_takes_its_tags_and_later_its_blobs_along() {
     assert!(!server.has_blob("a", &Digest::of(b"layer")).await);
 }
 
-#[tokio::test]
-async fn manifests_without_a_tag_go_only_if_that_is_wanted() {
+async fn manifests_without_a_tag_go_only_if_that_is_wanted(on: On) {
     let collect = |server: &Server| {
         let registry = std::sync::Arc::clone(&server.registry);
         let collect = move || registry.collect(std::time::Duration::from_secs(60)).expect("collect");
@@ -231,23 +236,24 @@ async fn manifests_without_a_tag_go_only_if_that_is_wanted() {
         assert_eq!(server.send("PUT", "/v2/a/manifests/1", &headers, &text).await.status, 201);
         first
     }
-    let kept = Server::start().await;
+    let kept = Server::on(on, Setup::default()).await;
     let digest = push_twice(&kept).await;
     assert_eq!(collect(&kept).await.expect("task").manifests, 0);
     assert_eq!(kept.send("GET", &format!("/v2/a/manifests/{digest}"), &[], b"").await.status, 200);
     let untagged = Some(gantry_registry::Retention::default());
-    let strict = Server::start_with(gantry_registry::Options { untagged, ..Default::default() }).await;
+    let strict =
+        Server::on(on, Setup { options: Options { untagged, ..Options::default() }, ..Setup::default() })
+            .await;
     let digest = push_twice(&strict).await;
     assert_eq!(collect(&strict).await.expect("task").manifests, 1);
     assert_eq!(strict.send("GET", &format!("/v2/a/manifests/{digest}"), &[], b"").await.status, 404);
     assert_eq!(strict.send("GET", "/v2/a/manifests/1", &[], b"").await.status, 200);
 }
 
-#[tokio::test]
-async fn of_replaced_images_the_newest_stay_and_empty_names_go() {
+async fn of_replaced_images_the_newest_stay_and_empty_names_go(on: On) {
     let untagged = Some(gantry_registry::Retention { age: std::time::Duration::ZERO, newest: 1 });
-    let options = gantry_registry::Options { untagged, ..Default::default() };
-    let server = Server::start_with(options).await;
+    let options = Options { untagged, ..Options::default() };
+    let server = Server::on(on, Setup { options, ..Setup::default() }).await;
     let collect = async || {
         let registry = std::sync::Arc::clone(&server.registry);
         let collect = move || {
@@ -292,5 +298,5 @@ async fn of_replaced_images_the_newest_stay_and_empty_names_go() {
     assert_eq!(names.json(), json!({"repositories": []}));
     assert_eq!(collect().await.repositories, 1);
     assert_eq!(server.send("GET", "/v2/team/app/tags/list", &[], b"").await.code(), "NAME_UNKNOWN");
-    assert_eq!(server.blobs_on_disk(), 1, "the one of the push under way");
+    assert_eq!(server.blobs_stored().await, 1, "the one of the push under way");
 }

@@ -318,9 +318,8 @@ trait Marker {
 
 impl Marker for gantry_registry::Registry {
     fn find_marker(&self) -> Option<()> {
-        let name = gantry_registry::repository::Name::parse("marker").expect("name");
-        let tag = gantry_registry::manifest::Selector::Tag("1".to_owned());
-        self.find_manifest(&name, &tag).ok().map(drop)
+        let all = self.tags().expect("tags");
+        all.iter().any(|(name, tags)| name == "marker" && !tags.is_empty()).then_some(())
     }
 }
 

@@ -48,7 +48,9 @@ fn collection(daemon: &Daemon) -> Vec<Figure> {
 
 /// The node's own registry.
 pub async fn registry(daemon: &Daemon) -> Vec<Figure> {
-    let Some(registry) = daemon.registry.clone() else { return Vec::new() };
+    // A bucket would be listed for each scrape, which costs time and money.
+    let is_in_folder = daemon.settings.own_registry.storage.is_none();
+    let Some(registry) = daemon.registry.clone().filter(|_| is_in_folder) else { return Vec::new() };
     let looked = tokio::task::spawn_blocking(move || registry.usage()).await;
     let Ok(Ok(usage)) = looked else { return Vec::new() };
     vec![

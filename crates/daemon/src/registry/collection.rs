@@ -8,7 +8,8 @@ use crate::http::error::chain;
 use crate::lock::{DataLock, LockError};
 use crate::settings::{SettingsError, age, number};
 use gantry_api::progress::human_size;
-use gantry_registry::{Collected, Registry, Retention};
+use gantry_registry::{Collected, Registry, Retention, Setup};
+use gantry_s3::Address;
 use serde::{Deserialize, Serialize};
 use std::io::{BufRead, BufReader, Write};
 use std::os::fd::AsRawFd;
@@ -22,6 +23,8 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 
 const SOCKET: &str = "control.sock";
+/// The file with the address of the bucket that the folder was last served with.
+const STORAGE: &str = "storage";
 /// The longest request. It is a short line that arrives at once.
 const LONGEST: u64 = 4096;
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -35,14 +38,22 @@ struct Order {
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Answer {
-    Done { manifests: u64, blobs: u64, bytes: u64, spared: u64, repositories: u64 },
+    Done {
+        manifests: u64,
+        blobs: u64,
+        bytes: u64,
+        spared: u64,
+        repositories: u64,
+        #[serde(default)]
+        uploads: u64,
+    },
     Failed(String),
 }
 
 impl From<Collected> for Answer {
     fn from(done: Collected) -> Self {
-        let Collected { manifests, blobs, bytes, spared, repositories } = done;
-        Answer::Done { manifests, blobs, bytes, spared, repositories }
+        let Collected { manifests, blobs, bytes, spared, repositories, uploads } = done;
+        Answer::Done { manifests, blobs, bytes, spared, repositories, uploads }
     }
 }
 
@@ -126,8 +137,8 @@ enum Refused {
     Answer(PathBuf, #[source] serde_json::Error),
     #[error(transparent)]
     Lock(#[from] LockError),
-    #[error("open the registry beneath {}", .0.display())]
-    Open(PathBuf, #[source] gantry_images::content::ContentError),
+    #[error(transparent)]
+    Open(#[from] super::RegistryError),
 }
 
 /// Asks the running registry to do it. If there is none, does it here, and prevents one from starting
@@ -150,13 +161,43 @@ fn collect(folder: &Path, order: Order) -> Result<Answer, Refused> {
                 std::io::ErrorKind::NotFound | std::io::ErrorKind::ConnectionRefused
             ) =>
         {
-            let _lock = DataLock::claim(folder)?;
-            let registry = Registry::open(folder).map_err(|error| Refused::Open(shown(), error))?;
-            // No push can be running, so the grace period can be zero.
-            let order = Order { grace: Some(order.grace.unwrap_or_default()), ..order };
-            Ok(order.carry_out(&registry, None))
+            collect_here(folder, order)
         }
         Err(error) => Err(asked(error)),
+    }
+}
+
+fn collect_here(folder: &Path, order: Order) -> Result<Answer, Refused> {
+    let _lock = DataLock::claim(folder)?;
+    let failed = |error| Refused::Folder(folder.to_path_buf(), error);
+    let bucket = match std::fs::read_to_string(folder.join(STORAGE)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+        text => {
+            Some(text.and_then(|text| Address::parse(&text).map_err(std::io::Error::other)).map_err(failed)?)
+        }
+    };
+    let runtime = tokio::runtime::Runtime::new().map_err(failed)?;
+    let registry = {
+        let _inside = runtime.enter();
+        super::open(folder, Setup { bucket, ..Setup::default() })?
+    };
+    // No push can be running, so the grace period can be zero.
+    let answer = Order { grace: Some(order.grace.unwrap_or_default()), ..order }.carry_out(&registry, None);
+    // Otherwise the lease on a bucket lapses.
+    let _released = registry.close();
+    runtime.shutdown_background();
+    Ok(answer)
+}
+
+/// Notes in a registry's folder where its images are, for a collection while it does not run.
+pub(super) fn note_storage(folder: &Path, bucket: Option<&Address>) -> std::io::Result<()> {
+    let (path, draft) = (folder.join(STORAGE), folder.join("tmp").join(STORAGE));
+    match bucket {
+        Some(address) => {
+            std::fs::write(&draft, address.as_str()).and_then(|()| std::fs::rename(&draft, path))
+        }
+        None if path.exists() => std::fs::remove_file(path),
+        None => Ok(()),
     }
 }
 
@@ -167,7 +208,7 @@ Removes from a registry what nothing refers to any more, while it serves or not.
 by itself every hour.
 
       --data DIR                   Where the registry keeps images (default /var/lib/gantry-registry; that of a daemon is
-                                   <data-root>/registry)
+                                   <data-root>/registry); for a registry on S3 too, whose folder knows the bucket
       --keep-untagged AGE          Images without a tag go this long after they lost it (30d, 12h, 0s)
       --keep-last NUMBER           Of images without a tag the newest of each repository stay, whatever their age
       --grace AGE                  What pushes of this time brought stays (default 6h; 0s if the registry does not run)
@@ -220,11 +261,14 @@ pub(super) fn main(args: &[String]) -> ExitCode {
         }
     };
     match collect(&folder, order) {
-        Ok(Answer::Done { manifests, blobs, bytes, spared, repositories }) => {
+        Ok(Answer::Done { manifests, blobs, bytes, spared, repositories, uploads }) => {
             let size = human_size(bytes);
             println!(
                 "Removed {manifests} manifests, {blobs} blobs ({size}), {repositories} empty repositories"
             );
+            if uploads > 0 {
+                println!("Removed {uploads} abandoned uploads from the bucket");
+            }
             if spared > 0 {
                 println!("{spared} blobs stay for pushes that may be under way (--grace)");
             }
@@ -249,17 +293,25 @@ mod tests {
     async fn a_collection_is_made_by_who_serves_the_folder_or_in_the_folder_itself() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().to_path_buf();
+        let content = gantry_images::content::ContentStore::open(&path).unwrap();
         let registry = Registry::open(&path).unwrap();
-        registry.content().put(b"loose").unwrap();
+        content.put(b"loose").unwrap();
         let stop = CancellationToken::new();
         listen(Arc::clone(&registry), &path, None, stop.clone()).unwrap();
         let ask = |order: Order| {
             let path = path.clone();
             tokio::task::spawn_blocking(move || collect(&path, order).unwrap())
         };
-        let done = |blobs, bytes| Answer::Done { manifests: 0, blobs, bytes, spared: 0, repositories: 0 };
+        let done = |blobs, bytes| Answer::Done {
+            manifests: 0,
+            blobs,
+            bytes,
+            spared: 0,
+            repositories: 0,
+            uploads: 0,
+        };
         assert_eq!(ask(Order::default()).await.unwrap(), done(1, 5));
-        registry.content().put(b"again").unwrap();
+        content.put(b"again").unwrap();
         stop.cancel();
         drop(registry);
         // A registry that dies leaves its socket behind.

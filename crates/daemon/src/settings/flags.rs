@@ -119,7 +119,7 @@ pub(super) enum Parsed {
 }
 
 /// Flags without a value.
-const SWITCHES: [&str; 25] = [
+const SWITCHES: [&str; 27] = [
     "halt",
     "hand-over",
     "allow-direct-routing",
@@ -145,6 +145,8 @@ const SWITCHES: [&str; 25] = [
     "ip-masq",
     "userland-proxy",
     "registry-anonymous-pull",
+    "registry-no-redirect",
+    "registry-read-only",
 ];
 
 /// Flags whose key in daemon.json has another name (mostly the plural).

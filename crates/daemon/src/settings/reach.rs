@@ -36,7 +36,7 @@ const PROXIES: [(&str, &str); 3] =
 
 impl Reach {
     /// Stores one setting. Returns false if the name is unknown here.
-    pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
+    pub(crate) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "insecure-registries" => self.insecure.push(value.to_owned()),
             "certs-dir" => self.certificates.push(value.into()),

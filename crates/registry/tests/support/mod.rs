@@ -1,8 +1,10 @@
 //! A registry on loopback, stores in temporary folders, and images made of busybox.
 
-#![allow(dead_code, missing_docs)]
+#![allow(dead_code, missing_docs, unused_imports, unused_macros)]
 
 pub mod certificates;
+pub mod proxy;
+pub mod s3;
 
 use std::io::Read;
 use std::net::SocketAddr;
@@ -12,16 +14,41 @@ use gantry_images::oci::RunConfig;
 use gantry_images::{LayerSource, NewImage, PullOptions, Store};
 use gantry_model::digest::ImageId;
 use gantry_model::reference::Reference;
-use gantry_registry::{Front, Options, Registry};
+use gantry_registry::problem::Problem;
+use gantry_registry::{Front, Options, Registry, Setup};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
+use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// The storage of a test.
+#[derive(Clone, Copy, Debug)]
+pub enum On {
+    Folder,
+    Bucket,
+}
+
+/// Makes two tests of each function that takes an [`On`].
+macro_rules! on_both {
+    ($($name:ident),* $(,)?) => {
+        mod folder {
+            $(#[tokio::test] async fn $name() { super::$name($crate::support::On::Folder).await })*
+        }
+        mod bucket {
+            $(#[tokio::test] async fn $name() { super::$name($crate::support::On::Bucket).await })*
+        }
+    };
+}
+pub(crate) use on_both;
 
 pub struct Server {
     pub registry: Arc<Registry>,
     pub address: SocketAddr,
-    stop: CancellationToken,
+    pub setup: Setup,
+    stop: DropGuard,
+    task: JoinHandle<std::io::Result<()>>,
     _dir: TempDir,
+    bucket: Option<s3::TestBucket>,
 }
 
 impl Server {
@@ -34,19 +61,69 @@ impl Server {
     }
 
     pub async fn start_behind(options: Options, front: Front) -> Server {
-        let dir = scratch();
-        let registry = Registry::open_with(dir.path(), options).expect("registry");
+        Server::open_in(scratch(), Setup { options, ..Setup::default() }, front).await.expect("registry")
+    }
+
+    /// A registry on a storage of its own. Blobs pass through it.
+    pub async fn on(on: On, mut setup: Setup) -> Server {
+        let bucket = match on {
+            On::Folder => None,
+            On::Bucket => Some(s3::TestBucket::new().await),
+        };
+        (setup.bucket, setup.options.redirect) = (bucket.as_ref().map(|bucket| bucket.address("")), false);
+        Server { bucket, ..Server::open(setup).await.expect("registry") }
+    }
+
+    pub async fn open(setup: Setup) -> Result<Server, Problem> {
+        Server::open_in(scratch(), setup, Front::default()).await
+    }
+
+    async fn open_in(dir: TempDir, setup: Setup, front: Front) -> Result<Server, Problem> {
+        let (path, given) = (dir.path().to_owned(), setup.clone());
+        let registry =
+            tokio::task::spawn_blocking(move || Registry::open_with(path, given)).await.expect("task")?;
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
         let address = listener.local_addr().expect("address");
         let stop = CancellationToken::new();
         let (served, stopped) = (Arc::clone(&registry), stop.clone());
-        tokio::spawn(async move { served.serve(listener, front, stopped).await });
-        Server { registry, address, stop, _dir: dir }
+        let task = tokio::spawn(async move { served.serve(listener, front, stopped).await });
+        Ok(Server { registry, address, setup, stop: stop.drop_guard(), task, _dir: dir, bucket: None })
     }
 
-    /// How many files are being uploaded to the registry.
+    /// Stops it, and waits for its end.
+    pub async fn end(self) -> (TempDir, Option<s3::TestBucket>) {
+        drop(self.stop);
+        self.task.await.expect("task").expect("served");
+        (self._dir, self.bucket)
+    }
+
+    /// Another registry in the same folder, at another address.
+    pub async fn restart(self, setup: Setup) -> Server {
+        self.restart_behind(setup, Front::default()).await
+    }
+
+    pub async fn restart_behind(self, setup: Setup, front: Front) -> Server {
+        let (dir, bucket) = self.end().await;
+        Server { bucket, ..Server::open_in(dir, setup, front).await.expect("registry") }
+    }
+
+    pub fn folder(&self) -> &std::path::Path {
+        self._dir.path()
+    }
+
+    /// How many blobs are being uploaded to the registry.
     pub fn unfinished(&self) -> usize {
-        std::fs::read_dir(self._dir.path().join("tmp")).expect("tmp").count()
+        self.registry
+            .open_uploads()
+            .max(std::fs::read_dir(self._dir.path().join("tmp")).expect("tmp").count())
+    }
+
+    /// How many blobs its storage has.
+    pub async fn blobs_stored(&self) -> usize {
+        match &self.bucket {
+            Some(bucket) => bucket.names("blobs/sha256").await.len(),
+            None => self.blobs_on_disk(),
+        }
     }
 
     /// How many blobs the registry keeps.
@@ -56,12 +133,6 @@ impl Server {
 
     pub fn reference(&self, rest: &str) -> Reference {
         Reference::parse(&format!("{}/{rest}", self.address)).expect("reference")
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.stop.cancel();
     }
 }
 
@@ -174,30 +245,45 @@ impl Answer {
         document["errors"][0]["code"].as_str().unwrap_or_default().to_owned()
     }
 
+    /// The first error message in the body.
+    pub fn message(&self) -> String {
+        let document: serde_json::Value = serde_json::from_slice(&self.body).unwrap_or_default();
+        document["errors"][0]["message"].as_str().unwrap_or_default().to_owned()
+    }
+
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_slice(&self.body).expect("JSON")
     }
 }
 
+/// One plain HTTP request on a connection of its own.
+pub async fn send(
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Answer {
+    use http_body_util::{BodyExt, Full};
+    let stream = tokio::net::TcpStream::connect(address).await.expect("connect");
+    let io = hyper_util::rt::TokioIo::new(stream);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await.expect("handshake");
+    tokio::spawn(connection);
+    let path = path.strip_prefix(&format!("http://{}", address)).unwrap_or(path);
+    let mut request = http::Request::builder().method(method).uri(path).header("Host", address.to_string());
+    for (name, value) in headers {
+        request = request.header(*name, *value);
+    }
+    let request = request.body(Full::new(bytes::Bytes::copy_from_slice(body))).expect("request");
+    let answer = sender.send_request(request).await.expect("answer");
+    let (parts, body) = answer.into_parts();
+    let body = body.collect().await.expect("body").to_bytes().to_vec();
+    Answer { status: parts.status.as_u16(), headers: parts.headers, body }
+}
+
 impl Server {
-    /// One plain HTTP request on a connection of its own.
     pub async fn send(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
-        use http_body_util::{BodyExt, Full};
-        let stream = tokio::net::TcpStream::connect(self.address).await.expect("connect");
-        let io = hyper_util::rt::TokioIo::new(stream);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await.expect("handshake");
-        tokio::spawn(connection);
-        let path = path.strip_prefix(&format!("http://{}", self.address)).unwrap_or(path);
-        let mut request =
-            http::Request::builder().method(method).uri(path).header("Host", self.address.to_string());
-        for (name, value) in headers {
-            request = request.header(*name, *value);
-        }
-        let request = request.body(Full::new(bytes::Bytes::copy_from_slice(body))).expect("request");
-        let answer = sender.send_request(request).await.expect("answer");
-        let (parts, body) = answer.into_parts();
-        let body = body.collect().await.expect("body").to_bytes().to_vec();
-        Answer { status: parts.status.as_u16(), headers: parts.headers, body }
+        send(self.address, method, path, headers, body).await
     }
 
     pub async fn put_blob(&self, name: &str, content: &[u8]) -> gantry_model::digest::Digest {

@@ -1,0 +1,128 @@
+//! A cache has what clients have pulled through it from an upstream registry.
+//!
+//! What a digest names is fetched once. A tag is looked up at the upstream each time. If the upstream fails or is slow,
+//! the cache serves what it has. A manifest is stored before its blobs, which come when they are asked for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gantry_model::digest::Digest;
+
+use crate::Registry;
+use crate::manifest::{Selector, Served};
+use crate::problem::Problem;
+use crate::remote::Link;
+use crate::repository::Name;
+
+mod fill;
+
+type Result<T> = std::result::Result<T, Problem>;
+
+/// How long the upstream may take, if the cache has an answer of its own.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// The time of a manifest's last use is written no more often.
+const FRESH: Duration = Duration::from_secs(3600);
+
+/// What a registry has as a cache.
+#[derive(Debug)]
+pub(crate) struct Cache {
+    pub link: Link,
+    /// How long an image stays after its last pull.
+    pub keep: Duration,
+    fills: fill::Fills,
+}
+
+impl Cache {
+    pub fn new(link: Link, keep: Duration) -> Cache {
+        Cache { link, keep, fills: Default::default() }
+    }
+
+    /// The upstream's answer, or else the cache's own, if it has one.
+    async fn or_own<T>(&self, asked: impl Future<Output = Result<T>>, own: Option<T>) -> Result<T> {
+        let Some(own) = own else { return asked.await };
+        let reason = match tokio::time::timeout(PATIENCE, asked).await {
+            Ok(Ok(answer)) => return Ok(answer),
+            Ok(Err(problem)) => problem.to_string(),
+            Err(_) => format!("no answer within {PATIENCE:?}"),
+        };
+        tracing::warn!(upstream = %self.link.remote, reason, "the cache serves what it has");
+        Ok(own)
+    }
+
+    /// Finds a manifest, and fetches it if it is missing or its tag has moved.
+    pub async fn manifest(
+        &self,
+        registry: &Arc<Registry>,
+        name: &Name,
+        selector: &Selector,
+    ) -> Result<Served> {
+        let own = match (registry.find(name, selector).await?, selector) {
+            (Some(own), Selector::Digest(_)) => Some(own),
+            (own, _) => {
+                let known = own.as_ref().map(|own| own.digest);
+                self.or_own(self.refresh(registry, name, selector, known), own.map(Some)).await?
+            }
+        };
+        let served =
+            own.ok_or_else(|| Problem::ManifestUnknown(format!("{selector} at {}", self.link.remote)))?;
+        if served.time.elapsed().is_ok_and(|age| age > FRESH.min(self.keep / 10)) {
+            let (name, digest) = (name.clone(), served.digest);
+            if let Err(problem) =
+                registry.blocking(move |registry| registry.touch_manifest(&name, &digest)).await
+            {
+                tracing::warn!(%problem, "note the use of a cached image");
+            }
+        }
+        Ok(served)
+    }
+
+    async fn refresh(
+        &self,
+        registry: &Arc<Registry>,
+        name: &Name,
+        selector: &Selector,
+        known: Option<Digest>,
+    ) -> Result<Option<Served>> {
+        let (peer, text) = (self.link.peer(name).await?, selector.to_string());
+        if known.is_none() || peer.digest(&text).await.map_err(|error| self.link.failed(error))? != known {
+            let fetched = peer.manifest(&text).await.map_err(|error| self.link.failed(error))?;
+            let (name, selector) = (name.clone(), selector.clone());
+            let store = move |registry: &Registry| match (fetched, &selector) {
+                (Some((media_type, content)), _) => {
+                    registry.cache_manifest(&name, &selector, &media_type, &content)
+                }
+                (None, Selector::Tag(tag)) if known.is_some() => registry.repositories.remove_tag(&name, tag),
+                (None, _) => Ok(()),
+            };
+            registry.blocking(store).await?;
+        }
+        registry.find(name, selector).await
+    }
+
+    /// The tags of a repository, sorted; `None` if there is no such repository. `own` are those that are here.
+    pub async fn tags(&self, name: &Name, own: Option<Vec<String>>) -> Result<Option<Vec<String>>> {
+        let asked =
+            async { self.link.peer(name).await?.tags().await.map_err(|error| self.link.failed(error)) };
+        let mut tags = self.or_own(asked, own.map(Some)).await?;
+        tags.iter_mut().for_each(|tags| tags.sort());
+        Ok(tags)
+    }
+
+    /// Fetches the manifests that are about a subject, such as its signatures.
+    pub async fn fetch_referrers(
+        &self,
+        registry: &Arc<Registry>,
+        name: &Name,
+        subject: &Digest,
+    ) -> Result<()> {
+        let asked = async {
+            let listed = self.link.peer(name).await?.referrers(subject).await;
+            for digest in listed.map_err(|error| self.link.failed(error))? {
+                self.manifest(registry, name, &Selector::Digest(digest)).await?;
+            }
+            Ok(())
+        };
+        let own = registry.find(name, &Selector::Digest(*subject)).await?;
+        self.or_own(asked, own.map(drop)).await
+    }
+}

@@ -1,0 +1,166 @@
+//! A fill is the one download of a blob that is missing in the cache, however many clients want it.
+//!
+//! The bytes go to the storage and to a file without a name, which the clients read while it grows. They get the last
+//! byte only when the blob is verified and stored, so a wrong blob never looks complete. A fill goes on if they leave.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use axum::body::Body;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use gantry_model::digest::Digest;
+use gantry_model::error::chain;
+use tokio::sync::watch;
+
+use super::{Cache, Result};
+use crate::Registry;
+use crate::problem::Problem;
+use crate::range::{self, Source};
+use crate::repository::Name;
+use crate::storage::Pieces;
+use crate::upload::receive;
+
+/// The fills under way. The upstream decides for each repository who may have a blob.
+#[derive(Debug, Default)]
+pub(super) struct Fills(Mutex<HashMap<(Name, Digest), watch::Receiver<Progress>>>);
+
+#[derive(Clone, Debug, Default)]
+struct Progress {
+    /// The file and the size of the blob, once the upstream has told it.
+    growing: Option<(Arc<File>, u64)>,
+    written: u64,
+    end: Option<End>,
+}
+
+#[derive(Clone, Debug)]
+enum End {
+    Stored,
+    Unknown,
+    Denied(String),
+    Failed(String),
+}
+
+impl Fills {
+    fn all(&self) -> MutexGuard<'_, HashMap<(Name, Digest), watch::Receiver<Progress>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Cache {
+    /// Fetches a blob that the repository lacks. Returns its size and its bytes, or `None` if it is stored by now.
+    pub async fn blob(
+        self: &Arc<Self>,
+        registry: &Arc<Registry>,
+        name: &Name,
+        digest: Digest,
+    ) -> Result<Option<(u64, Source)>> {
+        let begin = || self.begin(Arc::clone(registry), name.clone(), digest);
+        let mut progress = self.fills.all().entry((name.clone(), digest)).or_insert_with(begin).clone();
+        let seen =
+            progress.wait_for(|it| it.growing.is_some() || it.end.is_some()).await.map(|it| it.clone());
+        let seen = seen.map_err(|error| Problem::Storage(Box::new(error)))?;
+        match (seen.end, seen.growing) {
+            (None, Some((file, size))) => Ok(Some((
+                size,
+                Arc::new(move |range| follow(Arc::clone(&file), size, progress.clone(), range)),
+            ))),
+            (None | Some(End::Stored), _) => Ok(None),
+            (Some(End::Unknown), _) => Err(Problem::BlobUnknown(digest.to_string())),
+            (Some(End::Denied(reason)), _) => Err(Problem::Denied(reason)),
+            (Some(End::Failed(reason)), _) => Err(Problem::Waiting(reason)),
+        }
+    }
+
+    fn begin(
+        self: &Arc<Self>,
+        registry: Arc<Registry>,
+        name: Name,
+        digest: Digest,
+    ) -> watch::Receiver<Progress> {
+        let (cache, (progress, seen)) = (Arc::clone(self), watch::channel(Progress::default()));
+        tokio::spawn(async move {
+            let end = cache.fill(&registry, &name, digest, &progress).await.unwrap_or_else(|problem| {
+                tracing::warn!(%digest, problem = chain(&problem), "a blob is not cached");
+                match problem {
+                    Problem::Denied(reason) => End::Denied(reason),
+                    Problem::Waiting(reason) => End::Failed(reason),
+                    other => End::Failed(format!("fetch {digest} from {}: {other}", cache.link.remote)),
+                }
+            });
+            cache.fills.all().remove(&(name, digest));
+            progress.send_modify(|progress| progress.end = Some(end));
+        });
+        seen
+    }
+
+    async fn fill(
+        &self,
+        registry: &Arc<Registry>,
+        name: &Name,
+        digest: Digest,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<End> {
+        let (peer, target) = (self.link.peer(name).await?, name.clone());
+        // Another repository may have brought it.
+        if registry.blocking(move |registry| registry.storage.touch(&digest)).await? {
+            if !peer.has_blob(&digest).await.map_err(|error| self.link.failed(error))? {
+                return Ok(End::Unknown);
+            }
+            let target = target.clone();
+            if registry.blocking(move |registry| registry.adopt(&target, &digest)).await? {
+                return Ok(End::Stored);
+            }
+        }
+        let found = peer.blob(digest).await.map_err(|error| self.link.failed(error))?;
+        let Some((size, mut pieces)) = found else { return Ok(End::Unknown) };
+        // Without a size, or without a last byte to hold back, clients wait for the end.
+        if let Some(size) = size.filter(|size| *size > 0) {
+            let file =
+                tempfile::tempfile_in(&registry.spool).map_err(|error| Problem::Storage(Box::new(error)))?;
+            let file = Arc::new(file);
+            progress.send_modify(|progress| progress.growing = Some((Arc::clone(&file), size)));
+            pieces = share(pieces, file, progress.clone());
+        }
+        let intake = registry.blocking(|registry| registry.storage.intake()).await?;
+        let (mut intake, received) = receive(intake, Some(digest), Body::from_stream(pieces)).await?;
+        received?;
+        registry.blocking(move |registry| registry.commit(&target, intake.as_mut(), &digest)).await?;
+        Ok(End::Stored)
+    }
+}
+
+/// Writes the pieces to the file as they pass.
+fn share(pieces: Pieces, file: Arc<File>, progress: watch::Sender<Progress>) -> Pieces {
+    let write = move |piece: bytes::Bytes| {
+        let (file, progress) = (Arc::clone(&file), progress.clone());
+        let written = tokio::task::spawn_blocking(move || {
+            let place = progress.borrow().written;
+            file.write_all_at(&piece, place)?;
+            progress.send_modify(|progress| progress.written += piece.len() as u64);
+            Ok(piece)
+        });
+        async move { written.await? }
+    };
+    pieces.and_then(write).boxed()
+}
+
+/// Bytes of the file, each as soon as a client may have it.
+fn follow(file: Arc<File>, size: u64, progress: watch::Receiver<Progress>, range: Range<u64>) -> Pieces {
+    let stretches = stream::try_unfold((progress, range), move |(mut progress, range)| async move {
+        if range.is_empty() {
+            return Ok(None);
+        }
+        let seen = progress.wait_for(|it| it.written.min(size - 1) > range.start || it.end.is_some()).await;
+        let end = match seen.map(|it| it.clone()).map_err(io::Error::other)? {
+            Progress { end: None, written, .. } => written.min(size - 1).min(range.end),
+            Progress { end: Some(End::Stored), .. } => range.end,
+            Progress { .. } => return Err(io::Error::other("the blob could not be fetched")),
+        };
+        Ok(Some((range.start..end, (progress, end..range.end))))
+    });
+    stretches.map_ok(move |stretch| range::of_file(Arc::clone(&file), stretch)).try_flatten().boxed()
+}

@@ -1,0 +1,162 @@
+//! Replication sends the changes in an outbox to its replica, by the protocol that every registry speaks.
+//!
+//! One task for each replica is woken by a change, or by a timer after a failure. An entry leaves the outbox when the replica has
+//! acknowledged it. A push never waits for a replica.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gantry_images::client::Peer;
+use gantry_model::digest::Digest;
+use gantry_model::error::chain;
+
+use crate::Registry;
+use crate::manifest::{Selector, Served, references};
+use crate::outbox::{Act, Change, Outbox};
+use crate::problem::Problem;
+use crate::repository::Name;
+
+type Result<T> = std::result::Result<T, Problem>;
+
+/// The first pause after a failure. It doubles.
+const SOON: Duration = Duration::from_millis(250);
+/// The longest pause. It holds without a failure too, because a late list may show more entries then.
+const LATEST: Duration = Duration::from_secs(60);
+
+/// The task for one replica.
+#[derive(Debug)]
+pub(crate) struct Sender {
+    pub registry: Arc<Registry>,
+    pub outbox: Arc<Outbox>,
+}
+
+impl Sender {
+    /// Runs until it is dropped.
+    pub async fn run(self) {
+        let replica = &self.outbox.link.remote;
+        let (mut pause, mut stuck) = (None, String::new());
+        loop {
+            match self.round(&mut stuck).await {
+                Ok(()) if pause.take().is_some() => tracing::info!(%replica, "the replica has caught up"),
+                Ok(()) => {}
+                Err(problem) => {
+                    let waiting = self.blocking(Outbox::entries).await.map(|entries| entries.len()).ok();
+                    tracing::warn!(%replica, waiting, reason = chain(&problem), "changes wait for the replica");
+                    pause = Some(pause.map_or(SOON, |last: Duration| (2 * last).min(LATEST)));
+                    // However many pushes come, a replica that fails is not asked without a pause.
+                    tokio::time::sleep(SOON).await;
+                }
+            }
+            let _timed_out = tokio::time::timeout(pause.unwrap_or(LATEST), self.outbox.wake.notified()).await;
+        }
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Outbox) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let outbox = Arc::clone(&self.outbox);
+        self.registry.blocking(move |_| work(&outbox)).await
+    }
+
+    /// Sends each entry once. An outage ends the round, and the next one begins after that entry, which may be its cause.
+    async fn round(&self, stuck: &mut String) -> Result<()> {
+        let outbox = Arc::clone(&self.outbox);
+        self.registry.blocking(move |registry| begin(registry, &outbox)).await?;
+        let mut outcome = Ok(());
+        let mut entries = self.blocking(Outbox::entries).await?;
+        let tried = entries.partition_point(|entry| entry <= stuck);
+        entries.rotate_left(tried);
+        for entry in entries {
+            match self.deliver(entry.clone()).await {
+                Err(problem) if problem.may_pass() => {
+                    *stuck = entry;
+                    return Err(problem);
+                }
+                Err(problem) => outcome = Err(problem),
+                Ok(()) => {}
+            }
+        }
+        outcome
+    }
+
+    async fn deliver(&self, entry: String) -> Result<()> {
+        let read = entry.clone();
+        if let Some(change) = self.blocking(move |outbox| outbox.change(&read)).await? {
+            let name = Name::parse(&change.repository)?;
+            let peer = self.outbox.link.peer(&name).await?;
+            let tags = change.tags.into_iter().map(Selector::Tag);
+            for selector in change.digest.map(Selector::Digest).into_iter().chain(tags) {
+                match (change.act, self.registry.find(&name, &selector).await?) {
+                    (Act::Push, Some(found)) => self.push(&peer, &name, &selector, found).await?,
+                    (Act::Delete, None) => self.delete(&peer, &name, &selector).await?,
+                    // A later change has undone it, or it has failed.
+                    (Act::Push, None) | (Act::Delete, Some(_)) => {}
+                }
+            }
+        }
+        self.blocking(move |outbox| outbox.remove(&entry)).await
+    }
+
+    async fn delete(&self, peer: &Peer, name: &Name, selector: &Selector) -> Result<()> {
+        let link = &self.outbox.link;
+        if !peer.delete(&selector.to_string()).await.map_err(|error| link.failed(error))? {
+            tracing::warn!(replica = %link.remote, repository = name.as_str(), %selector, "the replica does not delete this");
+        }
+        Ok(())
+    }
+
+    /// Sends a manifest after all that it refers to. Indexes may be nested to any depth, so this is a loop.
+    async fn push(&self, peer: &Peer, name: &Name, selector: &Selector, top: Served) -> Result<()> {
+        let failed = |error| self.outbox.link.failed(error);
+        let (mut open, mut entered) = (vec![(selector.clone(), top)], HashSet::new());
+        while let Some((selector, found)) = open.pop() {
+            let (digest, is_first_visit) = (found.digest, entered.insert(found.digest));
+            if peer.digest(&selector.to_string()).await.map_err(failed)? == Some(digest) {
+                continue;
+            }
+            let content = self.registry.blocking(move |registry| registry.read_manifest(&digest)).await?;
+            let needed = references(&found.media_type, &content)?;
+            if is_first_visit && !needed.manifests.is_empty() {
+                open.push((selector, found));
+                for child in needed.manifests.into_iter().map(Selector::Digest) {
+                    open.extend(self.registry.find(name, &child).await?.map(|found| (child, found)));
+                }
+                continue;
+            }
+            for blob in needed.blobs {
+                self.push_blob(peer, blob).await?;
+            }
+            peer.put_manifest(&selector.to_string(), &found.media_type, content).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    async fn push_blob(&self, peer: &Peer, digest: Digest) -> Result<()> {
+        let failed = |error| self.outbox.link.failed(error);
+        if peer.has_blob(&digest).await.map_err(failed)? {
+            return Ok(());
+        }
+        let stat = self.registry.blocking(move |registry| registry.storage.stat(&digest)).await?;
+        let size = stat.ok_or_else(|| Problem::BlobUnknown(digest.to_string()))?.size;
+        let storage = Arc::clone(&self.registry.storage);
+        peer.put_blob(&digest, size, move || storage.read(&digest, 0..size)).await.map_err(failed)
+    }
+}
+
+/// Notes all that the registry has for a new replica.
+fn begin(registry: &Registry, outbox: &Outbox) -> Result<()> {
+    if outbox.has_begun()? {
+        return Ok(());
+    }
+    registry.storage.settle()?;
+    for name in registry.repositories.names()? {
+        let mut tags = registry.repositories.tagged(&name)?;
+        for digest in registry.repositories.manifests(&name)? {
+            let (repository, tags) = (name.as_str().to_owned(), tags.remove(&digest).unwrap_or_default());
+            outbox.note(&Change { repository, act: Act::Push, digest: Some(digest), tags })?;
+        }
+    }
+    outbox.begin()
+}

@@ -1,0 +1,89 @@
+//! Serving: the connections of clients, and the tasks that run beside them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::serve::{Listener, ListenerExt};
+use gantry_model::error::chain;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::server::graceful::GracefulShutdown;
+use hyper_util::service::TowerToHyperService;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::collect::Collected;
+use crate::replication::Sender;
+use crate::{Front, Registry};
+
+/// The most that is read from a connection at a time. A few such pieces are all the memory that a push takes.
+const BUFFER: usize = 64 << 10;
+/// Between two renewals of the lease on a bucket.
+const RENEWAL: Duration = Duration::from_secs(20);
+
+impl Registry {
+    /// Serves on a listener, collects garbage by the timer, and replicates, until `stop` is cancelled. Open answers then
+    /// have [`FAREWELL`](crate::FAREWELL) to finish.
+    pub async fn serve(
+        self: &Arc<Self>,
+        listener: TcpListener,
+        front: Front,
+        stop: CancellationToken,
+    ) -> std::io::Result<()> {
+        let router = self.router(Arc::new(front.access));
+        let mut tasks = JoinSet::new();
+        if !self.is_read_only {
+            tasks.spawn(Arc::clone(self).collect_by_timer());
+            tasks.spawn(Arc::clone(self).hold_storage());
+            for outbox in &self.outboxes {
+                tasks.spawn(Sender { registry: Arc::clone(self), outbox: Arc::clone(outbox) }.run());
+            }
+        }
+        match front.tls {
+            // The head of an answer from a bucket is sent before its body, which must not wait for an ACK.
+            None => serve_until(listener.tap_io(|stream| drop(stream.set_nodelay(true))), router, stop).await,
+            Some(tls) => serve_until(tls.listen(listener)?, router, stop).await,
+        }
+        tasks.shutdown().await;
+        if let Err(problem) = self.blocking(Registry::close).await {
+            tracing::warn!(%problem, "the next registry must wait until the lease on the storage has lapsed");
+        }
+        Ok(())
+    }
+
+    async fn hold_storage(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(RENEWAL).await;
+            if let Err(problem) = self.blocking(|registry| registry.storage.hold()).await {
+                tracing::warn!(problem = chain(&problem), "renew the lease on the storage");
+            }
+        }
+    }
+
+    async fn collect_by_timer(self: Arc<Self>) {
+        loop {
+            // A registry that has just started has other work.
+            tokio::time::sleep(self.options.collect_every).await;
+            match self.blocking(|registry| registry.collect(registry.options.blob_grace)).await {
+                Ok(Collected { manifests, blobs, bytes, uploads, .. }) => {
+                    tracing::info!(manifests, blobs, bytes, uploads, "registry collected");
+                }
+                Err(problem) => tracing::error!(error = chain(&problem), "collection of the registry"),
+            }
+        }
+    }
+}
+
+async fn serve_until(mut listener: impl Listener, router: axum::Router, stop: CancellationToken) {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder.http1().max_buf_size(BUFFER);
+    let open = GracefulShutdown::new();
+    while let Some((stream, _)) = stop.run_until_cancelled(listener.accept()).await {
+        let connection =
+            builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router.clone()));
+        tokio::spawn(open.watch(connection.into_owned()));
+    }
+    drop(listener);
+    open.shutdown().await;
+}
