@@ -95,6 +95,12 @@ pub enum Error {
         #[source]
         source: rustls::Error,
     },
+    /// S3 has failed.
+    #[error(transparent)]
+    S3(#[from] gantry_s3::Error),
+    /// It is not known how to reach S3.
+    #[error(transparent)]
+    S3Settings(#[from] gantry_s3::SettingsError),
     /// A playground step failed.
     #[error(transparent)]
     Playground(#[from] crate::playground::Error),

@@ -72,4 +72,4 @@ pub use request::*;
 pub use sandboxes::{Given, NetworkSource, Sandboxes};
 pub use stats::Stats;
 pub use view::*;
-pub use volumes::{Contents, Found, Gathered, VolumeDriver, VolumeStock, Volumes};
+pub use volumes::{Contents, Found, Gathered, Occupied, VolumeDriver, VolumeStock, Volumes};

@@ -4,6 +4,7 @@
 //! drivers have in common: names, labels, records, and the users of a volume. A container uses its volumes
 //! from the start of its creation until its removal.
 
+mod backup;
 mod collect;
 mod copy;
 mod driver;
@@ -13,6 +14,7 @@ mod plugin;
 mod shared;
 mod uses;
 
+pub use backup::Occupied;
 pub use collect::{Contents, VolumeStock};
 pub use driver::{Found, VolumeDriver};
 pub use shared::Gathered;

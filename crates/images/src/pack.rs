@@ -100,6 +100,13 @@ pub fn pack(root: &Root, out: &mut dyn Write, whiteouts: Whiteouts) -> Result<()
     out.write_all(&END).map_err(PackError::Write)
 }
 
+/// The same without whiteouts, and with an entry `./` for the owner, the mode and the attributes of the root itself.
+pub fn pack_with_root(root: &Root, out: &mut dyn Write) -> Result<()> {
+    let own = Found { path: PathBuf::from("."), stat: root.stat("", Links::Follow)? };
+    Packer::new(root, out, Whiteouts::Literal, &Names::new()).add(&own)?;
+    pack(root, out, Whiteouts::Literal)
+}
+
 /// A tree among others in one archive.
 #[derive(Debug)]
 pub struct Branch<'a> {

@@ -1,7 +1,9 @@
 //! `gantry volume …`
 
+pub mod backup;
 pub mod create;
 pub mod list;
+pub mod restore;
 pub mod rm;
 
 use crate::command::{inspect, prune};
@@ -12,6 +14,8 @@ use clap::Subcommand;
 /// Management of volumes.
 #[derive(Debug, Subcommand)]
 pub enum Volume {
+    /// Write the files of a volume to a file, STDOUT or S3
+    Backup(backup::Arguments),
     /// Create a volume
     Create(create::Arguments),
     /// Display detailed information on one or more volumes
@@ -21,6 +25,8 @@ pub enum Volume {
     Ls(list::Arguments),
     /// Remove unused local volumes
     Prune(prune::WithAll),
+    /// Give a volume the files of a backup
+    Restore(restore::Arguments),
     /// Remove one or more volumes
     #[command(visible_alias = "remove")]
     Rm(rm::Arguments),
@@ -30,10 +36,12 @@ impl Volume {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
+            Volume::Backup(arguments) => backup::run(arguments, context).await,
             Volume::Create(arguments) => create::run(arguments, context).await,
             Volume::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Volume, context).await,
             Volume::Ls(arguments) => list::run(arguments, context).await,
             Volume::Prune(arguments) => prune::run(arguments, prune::What::Volumes, context).await,
+            Volume::Restore(arguments) => restore::run(arguments, context).await,
             Volume::Rm(arguments) => rm::run(arguments, context).await,
         }
     }

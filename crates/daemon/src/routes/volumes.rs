@@ -1,12 +1,16 @@
-//! The endpoints below `/volumes`.
+//! The endpoints below `/volumes`, and those for backups.
+//!
+//! `GET /gantry/volumes/backup?name=` streams one. `POST /gantry/volumes/restore?name=&force=` takes one; with `check=1` it only
+//! says whether it would.
 
 use crate::daemon::{Daemon, Shared};
-use crate::http::{ApiError, Call, Json, Reply, stream};
+use crate::http::{ApiError, Call, Json, Reply, body, stream};
 use axum::Router;
+use axum::body::Body;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumesPruned};
-use gantry_engine::{VolumeRequest, VolumeView};
+use gantry_engine::{Occupied, VolumeRequest, VolumeView};
 use http::StatusCode;
 use std::sync::Arc;
 
@@ -16,6 +20,8 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/volumes", get(list))
         .route("/volumes/create", post(create))
         .route("/volumes/prune", post(prune))
+        .route("/gantry/volumes/backup", get(backup))
+        .route("/gantry/volumes/restore", post(restore))
         // The volumes of plug-ins may have slashes in their names.
         .route("/volumes/{*name}", get(inspect).delete(remove).put(update))
 }
@@ -67,6 +73,25 @@ async fn prune(daemon: Shared, call: Call) -> Reply {
         volumes_deleted: Some(pruned.removed),
         space_reclaimed: pruned.space_reclaimed,
     })
+}
+
+fn name(call: &Call) -> Result<&str, ApiError> {
+    call.query.text("name").ok_or_else(|| ApiError::bad_request("the parameter name is missing"))
+}
+
+async fn backup(daemon: Shared, call: Call) -> Reply {
+    let backup = daemon.engine.volumes.backup(name(&call)?).await?;
+    Ok(stream::chunks("application/zstd", tokio_util::io::ReaderStream::with_capacity(backup, 128 << 10)))
+}
+
+async fn restore(daemon: Shared, call: Call, backup: Body) -> Reply {
+    let occupied = if call.query.flag("force") { Occupied::Replace } else { Occupied::Refuse };
+    let (volumes, name) = (&daemon.engine.volumes, name(&call)?);
+    if call.query.flag("check") {
+        volumes.check_restore(name, occupied)?;
+        return stream::empty(StatusCode::NO_CONTENT);
+    }
+    stream::json(&info(&volumes.restore(name, body::blocking(body::reader(backup)), occupied).await?))
 }
 
 /// A volume in Docker's form.

@@ -185,7 +185,7 @@ fn is_removed_empty(folder: &Path) -> bool {
 }
 
 /// Writes a folder's entries to disk, so that a rename in it is not undone by a power failure.
-fn sync_folder(folder: &Path) -> Result<()> {
+pub(super) fn sync_folder(folder: &Path) -> Result<()> {
     std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(io("sync", folder))
 }
 

@@ -48,6 +48,11 @@ pub async fn write_out(mut reader: impl AsyncRead + Unpin, output: Option<&Path>
         tokio::io::copy(&mut reader, &mut stdout).await.map_err(Error::io("write the archive to STDOUT"))?;
         return stdout.flush().await.map_err(Error::io("write the archive to STDOUT"));
     };
+    write_with_mode(reader, path, 0o666).await
+}
+
+/// Writes an archive to a file that appears whole or not at all, with this mode less the umask.
+pub async fn write_with_mode(mut reader: impl AsyncRead + Unpin, path: &Path, mode: u32) -> Result<()> {
     let act = format!("write the archive to {}", path.display());
     // A device or a pipe is written directly. A file is replaced.
     let special = std::fs::metadata(path).is_ok_and(|m| !m.is_file());
@@ -59,7 +64,13 @@ pub async fn write_out(mut reader: impl AsyncRead + Unpin, output: Option<&Path>
     let partial = if special { None } else { Some(tempfile::TempPath::try_from_path(&target)) };
     let _partial = partial.transpose().map_err(Error::io(act.clone()))?;
     let copied: io::Result<()> = async {
-        let mut file = tokio::fs::File::create(&target).await?;
+        let mut file = tokio::fs::File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(mode)
+            .open(&target)
+            .await?;
         tokio::io::copy(&mut reader, &mut file).await?;
         file.flush().await?;
         if !special {

@@ -1,0 +1,37 @@
+//! `gantry volume restore`
+
+use crate::backup_place::BackupPlace;
+use crate::client::{Call, Query};
+use crate::context::Context;
+use crate::error::Result;
+use crate::table;
+use clap::Args;
+use gantry_api::volume::VolumeInfo;
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Replace the files that the volume has
+    #[arg(short, long)]
+    force: bool,
+    /// Volume; it is created if it is missing
+    #[arg(value_name = "VOLUME")]
+    volume: String,
+    /// A file, "-" for STDIN, or s3://BUCKET/KEY
+    #[arg(value_name = "SOURCE")]
+    source: String,
+}
+
+/// Gives a volume the content of a backup, and prints its name.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let backup = BackupPlace::parse(&arguments.source)?.read().await?;
+    let call = |check| {
+        let query = Query::new().set("name", &arguments.volume).flag("force", arguments.force);
+        Call::post("/gantry/volumes/restore").query(query.flag("check", check))
+    };
+    // The daemon refuses before the first byte is sent, if it can.
+    context.client.act(call(true)).await?;
+    let restored: VolumeInfo = context.client.json(call(false).stream(backup, "application/zstd")).await?;
+    table::line(&restored.name);
+    Ok(())
+}

@@ -1,0 +1,245 @@
+//! A backup is the content of a volume as one stream: a tar in zstd, which the stock tools can unpack.
+//!
+//! ```text
+//! a skippable frame (RFC 8878, 3.1.2)    the digest of the JSON that follows, then {"format": 1, "labels": {…}}
+//! one frame with a checksum              the tar; its first entry is the volume's folder itself
+//! ```
+//!
+//! A restore unpacks beside the volumes, reads the stream to its end, and only then gives the folder its name. The folder is
+//! in `leaving`, which the next start empties. So a restore that is interrupted leaves the volume as it was.
+
+use super::{LOCAL, Volumes, local, to_its_end};
+use crate::context::{blocking, random_id};
+use crate::error::{Error, Result, io, parameter, whole};
+use crate::request::{VolumeRequest, VolumeView};
+use futures_util::{StreamExt, stream};
+use gantry_images::tarball::TarReader;
+use gantry_images::unpack::{Limits, UnpackError, Whiteouts, unpack};
+use gantry_linux::root::Root;
+use gantry_model::container::check_volume_name;
+use gantry_model::digest::Digest;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufReader, ErrorKind, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use tokio::io::AsyncRead;
+use tokio_util::io::{ReaderStream, StreamReader};
+
+/// One of the 16 numbers that begin a skippable frame.
+const MAGIC: [u8; 4] = 0x184D_2A57_u32.to_le_bytes();
+const FORMAT: u32 = 1;
+/// More than the labels that the API accepts.
+const LONGEST_HEAD: u32 = 16 << 20;
+const PIECE: usize = 128 << 10;
+
+/// What a backup says about its volume. Driver and options are not in it: they name devices and servers of one machine.
+#[derive(Debug, Serialize, Deserialize)]
+struct Head {
+    format: u32,
+    labels: BTreeMap<String, String>,
+}
+
+/// What a restore does if the volume has files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Occupied {
+    /// It fails.
+    Refuse,
+    /// It removes them.
+    Replace,
+}
+
+impl Volumes {
+    /// Streams a backup of a volume of any driver. If packing fails, the stream ends with an error.
+    pub async fn backup(&self, name: &str) -> Result<impl AsyncRead + Send + use<>> {
+        let mut labels = self.inspect(name).await?.labels;
+        // A volume that is restored under a name is not one that `prune` may take.
+        labels.remove(super::ANONYMOUS);
+        let (this, volume) = (self.clone(), name.to_owned());
+        let (root, visit) = blocking("opening a volume", move || this.visit(&volume)).await?;
+        let (near, far) = UnixStream::pair().map_err(io("make a pipe for", name))?;
+        let packing = tokio::task::spawn_blocking(move || {
+            let packed = write(&root, &Head { format: FORMAT, labels }, far);
+            drop((root, visit));
+            packed
+        });
+        near.set_nonblocking(true).map_err(io("make a pipe for", name))?;
+        let near = tokio::net::UnixStream::from_std(near).map_err(io("make a pipe for", name))?;
+        let volume = name.to_owned();
+        let end = stream::once(async move {
+            let packed = packing.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
+            let packed =
+                packed.inspect_err(|error| tracing::warn!(volume, error = whole(error), "back up a volume"));
+            packed.map(|()| bytes::Bytes::new())
+        });
+        Ok(StreamReader::new(ReaderStream::with_capacity(near, PIECE).chain(end)))
+    }
+
+    /// Gives a volume the content of a backup, all at once. A new volume gets the labels of the backup, too.
+    pub async fn restore(
+        &self,
+        name: &str,
+        backup: impl Read + Send + 'static,
+        occupied: Occupied,
+    ) -> Result<VolumeView> {
+        self.check_restore(name, occupied)?;
+        let (this, name) = (self.clone(), name.to_owned());
+        // No volume can have this name.
+        let stage = self.inner.context.config.data_dir.join("leaving").join(format!(".{}", random_id()?));
+        to_its_end("restoring a volume", async move {
+            let restored = this.restore_through(&stage, name, backup, occupied).await;
+            if let Err(error) = this.inner.context.discard(&stage) {
+                tracing::warn!(error = error.whole(), "files of a restore stay until the next start");
+            }
+            restored
+        })
+        .await
+    }
+
+    async fn restore_through(
+        &self,
+        stage: &Path,
+        name: String,
+        backup: impl Read + Send + 'static,
+        occupied: Occupied,
+    ) -> Result<VolumeView> {
+        let (content, volume) = (stage.join("_data"), name.clone());
+        let target = content.clone();
+        let head = blocking("unpacking a backup", move || read(backup, &target, &volume)).await?;
+        // Containers get their volumes under this lock, too.
+        let _alone = self.inner.locks.alone(&name).await;
+        self.check_restore(&name, occupied)?;
+        let own = self.driver(LOCAL).path(&name);
+        let folder = own.parent().unwrap_or(&own);
+        if let Some(record) = self.known(&name) {
+            self.take_over(&record);
+            rename(&content, &own, RenameFlags::EXCHANGE)?;
+            return Ok(self.view(record));
+        }
+        // If the engine dies before the record is written, the next one finds a complete volume.
+        rename(stage, folder, RenameFlags::empty())?;
+        let (driver, labels) = (LOCAL.to_owned(), head.labels);
+        let request = VolumeRequest { name: Some(name.clone()), driver, options: BTreeMap::new(), labels };
+        match self.ensure(name, request, false, None).await {
+            Ok(record) => Ok(self.view(record)),
+            Err(error) => self.inner.context.discard(folder).and(Err(error)),
+        }
+    }
+
+    /// Refuses a volume whose content can't be exchanged in one step, or must not be.
+    pub fn check_restore(&self, name: &str, occupied: Occupied) -> Result<()> {
+        check_volume_name(name).map_err(|error| parameter(error.to_string()))?;
+        let Some(record) = self.known(name) else { return Ok(()) };
+        let refused = |why: &str| Err(Error::Conflict(format!("restore volume {name}: {why}")));
+        if let Some(users) = self.users().remove(name) {
+            let users: Vec<&str> = users.iter().map(|id| id.get(..12).unwrap_or(id)).collect();
+            return refused(&format!("containers use it, remove them first: {}", users.join(", ")));
+        }
+        if record.driver != LOCAL || !record.options.is_empty() {
+            return refused(
+                "a volume of a plug-in or with options can't be replaced in one step: restore a new one, and copy from that",
+            );
+        }
+        let path = self.path(name);
+        if occupied == Occupied::Refuse && !crate::folders::names(&path)?.is_empty() {
+            return refused("it has files; --force replaces them");
+        }
+        Ok(())
+    }
+}
+
+fn rename(from: &Path, to: &Path, flags: RenameFlags) -> Result<()> {
+    renameat_with(CWD, from, CWD, to, flags)
+        .map_err(|errno| io("move restored files to", to)(errno.into()))?;
+    to.parent().map_or(Ok(()), local::sync_folder)
+}
+
+fn write(root: &Root, head: &Head, mut out: impl Write) -> std::io::Result<()> {
+    let text = serde_json::to_vec(head)?;
+    let length = u32::try_from(32 + text.len()).map_err(std::io::Error::other)?;
+    out.write_all(&[&MAGIC[..], &length.to_le_bytes(), Digest::of(&text).as_bytes(), &text].concat())?;
+    let mut packed = zstd::Encoder::new(out, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+    packed.include_checksum(true)?;
+    gantry_images::pack::pack_with_root(root, &mut packed).map_err(std::io::Error::other)?;
+    packed.finish()?.flush()
+}
+
+fn read_head(backup: &mut impl Read) -> std::io::Result<Head> {
+    let (mut magic, mut length, mut digest) = ([0; 4], [0; 4], [0; 32]);
+    backup.read_exact(&mut magic)?;
+    if magic != MAGIC {
+        return Err(std::io::Error::other("it does not begin as those of `gantry volume backup` do"));
+    }
+    backup.read_exact(&mut length)?;
+    backup.read_exact(&mut digest)?;
+    let (length, mut text) = (u32::from_le_bytes(length).clamp(32, LONGEST_HEAD), Vec::new());
+    backup.take(u64::from(length - 32)).read_to_end(&mut text)?;
+    if *Digest::of(&text).as_bytes() != digest {
+        return Err(std::io::Error::other("its head does not match its checksum"));
+    }
+    Ok(serde_json::from_slice(&text)?)
+}
+
+/// Unpacks a backup into a new folder, and waits until the disk has it.
+fn read(mut backup: impl Read, folder: &Path, volume: &str) -> Result<Head> {
+    let damaged = |error: &dyn std::error::Error| {
+        parameter(format!("restore volume {volume}: the backup is damaged or incomplete: {}", whole(error)))
+    };
+    let head = read_head(&mut backup).map_err(|error| damaged(&error))?;
+    if head.format > FORMAT {
+        return Err(parameter(format!("restore volume {volume}: the backup is of a newer Gantry")));
+    }
+    std::fs::create_dir_all(folder).map_err(io("create folder", folder))?;
+    let decoder = zstd::Decoder::new(backup).map_err(io("begin to unpack into", folder))?;
+    let mut tar = BufReader::with_capacity(PIECE, decoder);
+    let limits = Limits { entries: u64::MAX, bytes: u64::MAX, ..Limits::default() };
+    let unpacked = unpack(&mut TarReader::new(&mut tar), Root::open(folder)?, &limits, Whiteouts::Literal);
+    match unpacked {
+        Err(error @ (UnpackError::Refused { .. } | UnpackError::Root(_))) => {
+            return Err(io("restore volume", volume)(std::io::Error::other(whole(&error))));
+        }
+        Err(error) => return Err(damaged(&error)),
+        // No frame at all is not an error to zstd.
+        Ok(done) if done.entries == 0 => {
+            return Err(damaged(&std::io::Error::from(ErrorKind::UnexpectedEof)));
+        }
+        Ok(_) => {}
+    }
+    // The checksum is behind the end of the tar.
+    std::io::copy(&mut tar, &mut std::io::sink()).map_err(|error| damaged(&error))?;
+    File::open(folder).and_then(|open| Ok(rustix::fs::syncfs(open)?)).map_err(io("sync", folder))?;
+    Ok(head)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_backup_is_taken_with_a_byte_changed_or_missing() {
+        let folder = tempfile::tempdir().unwrap();
+        let source = folder.path().join("source");
+        std::fs::create_dir(&source).unwrap();
+        std::fs::write(source.join("file"), "content").unwrap();
+        let (head, mut backup) =
+            (Head { format: FORMAT, labels: [("a".into(), "b".into())].into() }, Vec::new());
+        write(&Root::open(&source).unwrap(), &head, &mut backup).unwrap();
+        let restored = |name: String, bytes: &[u8]| {
+            let target = folder.path().join(name);
+            let labels = read(bytes, &target, "v").ok()?.labels;
+            Some((labels, std::fs::read(target.join("file")).ok()))
+        };
+        let sound = Some((head.labels, Some(b"content".to_vec())));
+        assert_eq!(restored("whole".into(), &backup), sound);
+        for at in 0..backup.len() {
+            assert_eq!(restored(format!("cut-{at}"), &backup[..at]), None, "{at} bytes");
+            let mut changed = backup.clone();
+            changed[at] ^= 0x41;
+            // Some bits, such as the size of the window, do not change the content.
+            let outcome = restored(format!("changed-{at}"), &changed);
+            assert!(outcome.is_none() || outcome == sound, "byte {at}");
+        }
+    }
+}
