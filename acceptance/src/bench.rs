@@ -19,6 +19,7 @@ pub mod plugins;
 pub mod rootless;
 pub mod router;
 pub mod runtime;
+pub mod s3;
 pub mod services;
 pub mod starts;
 pub mod switching;

@@ -17,6 +17,7 @@ pub mod machine;
 pub mod made_registry;
 pub mod newest;
 pub mod nodes;
+pub mod object_store;
 pub mod packages;
 pub mod pen;
 pub mod players;

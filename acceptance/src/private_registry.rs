@@ -85,13 +85,13 @@ impl Drop for PrivateRegistry {
     }
 }
 
-struct Made {
-    authority: String,
-    certificate: String,
-    key: String,
+pub(crate) struct Made {
+    pub authority: String,
+    pub certificate: String,
+    pub key: String,
 }
 
-fn certificates(address: &str) -> Result<Made, rcgen::Error> {
+pub(crate) fn certificates(address: &str) -> Result<Made, rcgen::Error> {
     let mut params = CertificateParams::new(Vec::<String>::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(rcgen::DnType::CommonName, "private authority");

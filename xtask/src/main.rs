@@ -35,7 +35,7 @@ const USAGE: &str = "cargo xtask COMMAND
                    the whole engine with quotas and AppArmor or with SELinux: engine, engine-selinux; or parts of the names of programs or cases
   bench [NAME…]    tables with both sides from one run; names: runtime, engine, rootless, images, build, applications, network, memory,
                    router, functions, day, jobs, resting (100 000 jobs), services, burst, plugins, planner, starts (with --count N, default 10000: containers in a row),
-                   switching (or its parts switching-pulls, switching-logs, switching-idle), syslog
+                   switching (or its parts switching-pulls, switching-logs, switching-idle), syslog, s3 (or s3-pulls, s3-pushes)
   fuzz [TARGET…]   random input for what reads foreign bytes, --seconds N for each target (60)";
 
 fn main() -> ExitCode {

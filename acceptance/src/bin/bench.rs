@@ -3,7 +3,7 @@
 
 use acceptance::bench::{
     applications, build, burst, classes, day, engine, functions, handover, images, jobs, memory, network,
-    plugins, rootless, router, runtime, services, starts, switching, syslog,
+    plugins, rootless, router, runtime, s3, services, starts, switching, syslog,
 };
 use std::process::ExitCode;
 
@@ -32,6 +32,7 @@ const ALL: &[Bench] = &[
     ("switching", switching::run),
     ("syslog", syslog::run),
     ("plugins", plugins::run),
+    ("s3", s3::run),
 ];
 
 /// Parts of benchmarks, which run alone only if they are named.
@@ -39,6 +40,8 @@ const PARTS: &[Bench] = &[
     ("switching-pulls", switching::pulls),
     ("switching-logs", switching::logs),
     ("switching-idle", switching::idle),
+    ("s3-pulls", s3::pulls),
+    ("s3-pushes", s3::pushes),
 ];
 
 /// Uses `--count N`, or the default of the benchmark.

@@ -13,6 +13,7 @@ mod networks;
 mod options;
 mod refusals;
 mod registries;
+mod s3;
 mod signatures;
 mod streams;
 mod surroundings;
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
         habits::CASES,
         images::CASES,
         registries::CASES,
+        s3::CASES,
         refusals::CASES,
         clients::CASES,
         faults::CASES,

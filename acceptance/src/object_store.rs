@@ -1,0 +1,110 @@
+//! An object store: MinIO from conda-forge, on loopback of the first node. Unlike moto, it verifies signatures.
+
+use crate::nodes::{Nodes, gantry};
+use crate::packages::{download, once};
+use crate::programs::Programs;
+use crate::wait;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use tempfile::TempDir;
+
+const PACKAGE: &str = "minio-server=2025.01.20.14.49.07";
+const USER: &str = "gantry";
+/// The secret key.
+pub const SECRET: &str = "streng-geheim";
+/// The one bucket.
+const BUCKET: &str = "tests";
+/// How long a program may take to start.
+const START: Duration = Duration::from_secs(120);
+
+/// How a store is reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    /// By http.
+    Plain,
+    /// By https, with a certificate of a private authority.
+    Tls,
+}
+
+/// The running store. It stops on drop.
+pub struct ObjectStore {
+    /// Its address, with the scheme.
+    pub endpoint: String,
+    _server: Programs,
+    folder: TempDir,
+}
+
+fn write(path: &Path, text: &str) {
+    fs::write(path, text).unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
+}
+
+/// Starts a program on the first node, and waits for words in its log.
+fn start(nodes: &Nodes, mut command: Command, log: &Path, ready: &str) -> Programs {
+    let output =
+        || File::options().create(true).append(true).open(log).unwrap_or_else(|e| panic!("make a log: {e}"));
+    write(log, "");
+    command.stdin(Stdio::null()).stdout(output()).stderr(output());
+    let program = Programs(vec![nodes.spawn_on(1, command)]);
+    wait::until(ready, START, || {
+        let text = fs::read_to_string(log).unwrap_or_default();
+        wait::that(text.contains(ready), text)
+    });
+    program
+}
+
+impl ObjectStore {
+    /// Starts it on port 9000. The program is kept below `downloads`.
+    pub fn start(nodes: &Nodes, downloads: &str, way: Way) -> Self {
+        let program = once(downloads, PACKAGE, |half| download(half, &[PACKAGE])).join("bin/minio");
+        let folder = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder: {e}"));
+        let (objects, certificates) = (folder.path().join("objects"), folder.path().join("certificates"));
+        for path in [&objects.join(BUCKET), &certificates] {
+            fs::create_dir_all(path).unwrap_or_else(|e| panic!("make {}: {e}", path.display()));
+        }
+        let made = crate::private_registry::certificates("127.0.0.1");
+        let made = made.unwrap_or_else(|e| panic!("make certificates: {e}"));
+        write(&folder.path().join("ca.crt"), &made.authority);
+        if way == Way::Tls {
+            write(&certificates.join("public.crt"), &made.certificate);
+            write(&certificates.join("private.key"), &made.key);
+        }
+        let mut command = Command::new(program);
+        command.args(["server", "--address", "127.0.0.1:9000", "--certs-dir"]).arg(certificates).arg(objects);
+        command.envs([("MINIO_ROOT_USER", USER), ("MINIO_ROOT_PASSWORD", SECRET)]);
+        command.envs([("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off")]).env("HOME", folder.path());
+        let server = start(nodes, command, &folder.path().join("log"), "API: ");
+        let endpoint = format!("{}://127.0.0.1:9000", if way == Way::Tls { "https" } else { "http" });
+        Self { endpoint, _server: server, folder }
+    }
+
+    /// A path for the files of a case.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Gives a command the variables by which the AWS tools would find the store, and no others of theirs.
+    pub fn tell(&self, command: &mut Command) {
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("AWS_")) {
+            command.env_remove(name);
+        }
+        command.envs([("AWS_ACCESS_KEY_ID", USER), ("AWS_SECRET_ACCESS_KEY", SECRET)]);
+        command.env("AWS_ENDPOINT_URL", &self.endpoint).env("AWS_CA_BUNDLE", self.path("ca.crt"));
+        command.env("HOME", self.folder.path());
+    }
+
+    /// The command `gantry registry` for a port of loopback, with a data folder for that port.
+    pub fn registry_command(&self, port: u16, flags: &[&str]) -> Command {
+        let mut command = Command::new(gantry());
+        command.args(["registry", "--listen", &format!("127.0.0.1:{port}")]).args(flags);
+        self.tell(command.arg("--data").arg(self.path(&format!("registry-{port}"))));
+        command
+    }
+
+    /// Starts that registry on the first node. It is killed on drop.
+    pub fn registry(&self, nodes: &Nodes, port: u16, flags: &[&str]) -> Programs {
+        let log = self.path(&format!("registry-{port}.log"));
+        start(nodes, self.registry_command(port, flags), &log, "registry is ready")
+    }
+}
