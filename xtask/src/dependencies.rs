@@ -6,8 +6,18 @@ use std::fs;
 use std::path::Path;
 
 /// Licences of code that may be linked into our executables.
-const LICENCES: &[&str] =
-    &["MIT", "Apache-2.0", "BSD-3-Clause", "ISC", "Zlib", "Unicode-3.0", "bzip2-1.0.6", "0BSD", "CC0-1.0"];
+const LICENCES: &[&str] = &[
+    "MIT",
+    "Apache-2.0",
+    "BSD-2-Clause",
+    "BSD-3-Clause",
+    "ISC",
+    "Zlib",
+    "Unicode-3.0",
+    "bzip2-1.0.6",
+    "0BSD",
+    "CC0-1.0",
+];
 
 /// Dependencies that are used only in generated code.
 const GENERATED: &[(&str, &str)] = &[("gantry-cluster", "prost"), ("gantry-cluster", "tonic-prost")];
