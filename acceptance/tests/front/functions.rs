@@ -83,7 +83,7 @@ fn failures(nodes: &Nodes) {
     assert!(why("fail\n").contains("exit code 3"), "{}", why("fail\n"));
     std::thread::scope(|scope| {
         let hangs = scope.spawn(|| why("hang\n"));
-        std::thread::sleep(Duration::from_millis(500));
+        std::thread::sleep(Duration::from_millis(1500));
         let waits = scope.spawn(|| post_at(&doors[1], "odd.example", "", "fine\n"));
         let hangs = hangs.join().unwrap_or_else(|_| panic!("the client panicked"));
         assert!(hangs.contains("504"), "{hangs}");

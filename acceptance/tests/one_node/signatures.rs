@@ -142,7 +142,8 @@ fn no_way_to_pull_without_signatures(plain: &Nodes) {
         wait::that(errors.contains(&told), errors)
     });
     docker.ok("service rm app");
-    assert!(docker.ok("events --since 1h --until 0s -f event=refuse").contains(&told));
+    // The client cuts a relative time down to a whole second.
+    assert!(docker.ok("events --since 1h --until -1s -f event=refuse").contains(&told));
     assert!(docker.ok("info").contains("policy.json"));
     let asked: Vec<String> = asked.try_iter().collect();
     assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");

@@ -92,13 +92,14 @@ fn a_log_that_rotates_while_it_is_read_has_no_hole() {
     on_node(|node| async move {
         let endless = "i=0; while :; do i=$((i+1)); echo $i; done";
         let id = node.run("", sh(endless), rotating("20k", "4")).await;
-        let mut newest = 0;
-        for _ in 0..30 {
+        // A read counts once the files are rotating. The program may not have begun when the first ones are done.
+        let (mut counted, begun) = (0, std::time::Instant::now());
+        while counted < 30 {
             let read = numbers(open_log(&node, &id, false).await).await;
             assert!(read.windows(2).all(|pair| pair[1] == pair[0] + 1), "a hole among {} lines", read.len());
-            newest = read.last().copied().unwrap_or(newest);
+            counted += usize::from(read.first().is_some_and(|oldest| *oldest > 1));
+            assert!(begun.elapsed() < Duration::from_secs(60), "the log does not rotate");
         }
-        assert!(newest > 1000);
         node
     });
 }
