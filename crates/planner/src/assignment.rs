@@ -10,6 +10,7 @@ pub use network::serves;
 
 use crate::allocator::is_of_node;
 use crate::state::State;
+use crate::table::Keyed;
 use gantry_model::front::{CERTIFICATE_LABEL, CHALLENGE_LABEL, FrontService};
 use gantry_model::id::{ConfigId, NodeId, SecretId};
 use gantry_model::network::Network;
@@ -88,6 +89,15 @@ pub struct Revision {
     networks: Vec<u64>,
 }
 
+/// The nodes whose assignments may have changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Concerned {
+    /// Any node.
+    All,
+    /// Only these.
+    Nodes(BTreeSet<NodeId>),
+}
+
 impl Assigner {
     /// An assigner for the nodes of this state.
     pub fn new(state: Arc<State>) -> Self {
@@ -104,11 +114,18 @@ impl Assigner {
         }
     }
 
-    /// Moves on to a newer state.
-    pub fn advance(&mut self, state: &Arc<State>) {
+    /// The state that the assignments are made from.
+    pub fn state(&self) -> &Arc<State> {
+        &self.state
+    }
+
+    /// Moves on to a newer state. Returns the nodes whose last [`Assigner::revision`] may be outdated by that.
+    pub fn advance(&mut self, state: &Arc<State>) -> Concerned {
+        let mut nodes = BTreeSet::new();
         if state.index() <= self.state.index() {
-            return;
+            return Concerned::Nodes(nodes);
         }
+        let common = (self.ingress_revision, self.front_revision, self.state.indexes.data_touched);
         if mesh::concerns_mesh(&self.state, state) {
             let ingress = mesh::ingress(state).map(Shared::from);
             if ingress != self.ingress {
@@ -121,12 +138,33 @@ impl Assigner {
             self.revisions += 1;
             self.front_revision = self.revisions;
         }
-        self.follow_networks(state);
-        self.state = Arc::clone(state);
-        self.joined.retain(|node, _| state.node(node).is_some());
+        let networks = self.follow_networks(state);
+        let old = std::mem::replace(&mut self.state, Arc::clone(state));
+        state.nodes.differences(&old.nodes, &mut |_, before, now| {
+            nodes.extend(now.or(before).map(|node| node.id.clone()));
+            if let Some(gone) = before.filter(|before| state.node(&before.id).is_none()) {
+                self.joined.remove(&gone.id);
+                nodes.insert(gone.id.clone());
+            }
+        });
+        if common != (self.ingress_revision, self.front_revision, state.indexes.data_touched) {
+            return Concerned::All;
+        }
+        state.indexes.by_node.differences(&old.indexes.by_node, &mut |_, before, now| {
+            nodes.extend(
+                [before, now].into_iter().flatten().filter_map(|tasks| NodeId::parse(tasks.key()).ok()),
+            );
+        });
+        if !networks.is_empty() {
+            let members = self.joined.iter().filter(|(_, (_, joined))| !joined.is_disjoint(&networks));
+            nodes.extend(members.map(|(node, _)| node.clone()));
+        }
+        Concerned::Nodes(nodes)
     }
 
-    fn follow_networks(&mut self, state: &State) {
+    /// Returns the networks that have changed.
+    fn follow_networks(&mut self, state: &State) -> BTreeSet<String> {
+        let mut changed = BTreeSet::new();
         let changes = network::Changes::between(&self.state, state);
         for (id, shared) in &mut self.networks {
             let now = match (&changes, &shared.network, state.networks().get(id)) {
@@ -137,9 +175,11 @@ impl Assigner {
             if now != shared.network {
                 self.revisions += 1;
                 *shared = SharedNetwork { revision: self.revisions, network: now };
+                changed.insert(id.clone());
             }
         }
         self.networks.retain(|id, shared| shared.network.is_some() || !is_gone(state, id));
+        changed
     }
 
     /// The revision of the node's present assignment.

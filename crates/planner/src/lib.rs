@@ -56,7 +56,7 @@ pub mod table;
 pub mod team;
 pub mod validate;
 
-pub use assignment::{Assigner, Assignment, Revision, assignment};
+pub use assignment::{Assigner, Assignment, Concerned, Revision, assignment};
 pub use change::{Change, Expect, Refusal, Refused};
 pub use ids::Ids;
 pub use object::{ClusterNetwork, ClusterRecord, ClusterSecrets, Object, ObjectRef};

@@ -27,6 +27,11 @@ pub struct Evidence {
 
 /// The nodes that are certainly dead.
 pub fn dead_nodes(state: &State, evidence: &Evidence) -> BTreeSet<NodeId> {
+    // Only those that the leader accuses can be dead. Usually there are none.
+    let Some(accused) = evidence.silent_for.get(&evidence.leader).filter(|accused| !accused.is_empty())
+    else {
+        return BTreeSet::new();
+    };
     let nodes = state.nodes().len();
     let answering: BTreeSet<&NodeId> = state
         .nodes()
@@ -38,16 +43,17 @@ pub fn dead_nodes(state: &State, evidence: &Evidence) -> BTreeSet<NodeId> {
         let accusers: BTreeSet<&NodeId> = evidence
             .silent_for
             .iter()
-            .filter(|(witness, silent)| *witness != id && answering.contains(witness) && silent.contains(id))
+            .filter(|(witness, silent)| *witness != id && silent.contains(id) && answering.contains(witness))
             .map(|(witness, _)| witness)
             .collect();
-        let others = answering.iter().filter(|other| **other != id).count();
+        let others = answering.len() - usize::from(answering.contains(id));
         // A single witness may itself be the one that is cut off.
         !evidence.heard.contains(id)
             && accusers.len() >= 2
             && accusers.contains(&evidence.leader)
             && accusers.len() * 2 > others
     };
-    let dead: BTreeSet<NodeId> = state.nodes().iter().map(|node| node.id.clone()).filter(is_dead).collect();
+    let dead: BTreeSet<NodeId> =
+        accused.iter().filter(|id| state.node(id).is_some() && is_dead(id)).cloned().collect();
     if dead.len() > (nodes / TOGETHER).max(1) { BTreeSet::new() } else { dead }
 }

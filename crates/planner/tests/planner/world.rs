@@ -9,8 +9,8 @@ use gantry_model::service::{
 };
 use gantry_model::task::{Goal, Task, TaskState, TaskStatus};
 use gantry_planner::{
-    Assigner, Assignment, Change, ClusterNetwork, ClusterRecord, Ids, Object, ObjectRef, Planner, Revision,
-    State, edit, init, validate,
+    Assigner, Assignment, Change, ClusterNetwork, ClusterRecord, Concerned, Ids, Object, ObjectRef, Planner,
+    Revision, State, edit, init, validate,
 };
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -184,12 +184,18 @@ impl World {
     fn check_assignments(&mut self) {
         let state = Arc::new(self.state.clone());
         let assigner = self.assigner.get_or_insert_with(|| Assigner::new(Arc::clone(&state)));
-        assigner.advance(&state);
+        let concerned = assigner.advance(&state);
         for node in state.nodes().iter().map(|node| node.id.clone()) {
             let (revision, fresh) = (assigner.revision(&node), gantry_planner::assignment(&state, &node));
             assert_eq!(assigner.assignment(&node), fresh, "{node}");
             if let Some((_, old)) = self.told.get(&node).filter(|(told, _)| *told == revision) {
                 assert_eq!(*old, fresh, "{node} would not hear of a change");
+            }
+            if matches!(&concerned, Concerned::Nodes(nodes) if !nodes.contains(&node)) {
+                assert!(
+                    self.told.get(&node).is_none_or(|(told, _)| *told == revision),
+                    "{node} would not be woken"
+                );
             }
             self.told.insert(node, (revision, fresh));
         }
