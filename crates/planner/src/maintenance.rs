@@ -131,6 +131,12 @@ pub fn check_request(state: &State, name: &str, wanted: &Settings, now: Timestam
             "invalid maintenance window {name}: schedule: all its times are past"
         ));
     }
+    if window.never_ends(now) {
+        return validate::spec(format!(
+            "invalid maintenance window {name}: schedule: its times follow each other within pause, drain and duration, so the \
+             nodes would not be active in between"
+        ));
+    }
     match window.unknown_node(state).filter(|_| is_new("nodes")) {
         Some(node) => Err(Invalid::NotFound { kind: "node", name: node.to_owned() }),
         None => Ok(()),

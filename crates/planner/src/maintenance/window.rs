@@ -96,6 +96,12 @@ impl Window {
         let (availability, until) = phases.into_iter().find(|(_, until)| now < *until)?;
         Some((Maintenance { window: self.name.clone(), availability, start, end }, until))
     }
+
+    /// Whether its next time ends only when the one after it already acts on the nodes.
+    pub fn never_ends(&self, now: Timestamp) -> bool {
+        let following = self.phase(now).and_then(|(next, _)| self.phase(next.end));
+        following.is_some_and(|(following, _)| following.availability != Availability::Active)
+    }
 }
 
 fn names(node: &Node) -> impl Iterator<Item = &str> {

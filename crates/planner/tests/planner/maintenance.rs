@@ -80,6 +80,7 @@ fn a_window_that_cannot_be_meant_is_refused() {
         ("nodes=", "nodes: expected their names, or a constraint"),
         ("nodes=host2", "node host2 not found"),
         ("schedule=2025-01-01", "schedule: all its times are past"),
+        ("schedule=*/15 * * * *|duration=1m", "schedule: its times follow each other"),
         ("schedule=sometimes", "schedule: "),
         ("zone=Mars", "zone: \"Mars\" is no time zone"),
         ("duration=0", "duration: expected a duration"),
