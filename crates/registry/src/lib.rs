@@ -181,7 +181,8 @@ impl Registry {
             None => Arc::new(InFolder::open(dir, content)?),
             Some(address) => {
                 let bucket = InBucket::open(address, dir, &spool)?;
-                match if is_read_only { bucket.is_new().map(drop) } else { bucket.hold() } {
+                let enter = |()| if is_read_only { bucket.is_new().map(drop) } else { bucket.hold() };
+                match bucket.answers().and_then(enter) {
                     Err(problem) if problem.may_pass() => {
                         tracing::warn!(%problem, "the registry starts all the same")
                     }

@@ -34,6 +34,8 @@ use crate::problem::Problem;
 
 /// How long a change is remembered for late lists.
 const LATELY: Duration = Duration::from_secs(10 * 60);
+/// How long the start waits for the server.
+const AT_START: Duration = Duration::from_secs(5);
 /// How often a collection looks whether the lists have caught up, with growing pauses: for three seconds.
 const LOOKS: u32 = 6;
 
@@ -78,6 +80,15 @@ impl InBucket {
             knows_format: AtomicBool::new(false),
             lately: Mutex::new(Lately { changes: BTreeMap::new(), cleaned: Instant::now() }),
         })))
+    }
+
+    /// Succeeds if the server gives any answer soon. A daemon must not wait for all attempts before it starts.
+    pub fn answers(&self) -> Result<()> {
+        let asked =
+            async { tokio::time::timeout(AT_START, self.0.bucket.head(&self.key(FORMAT_RECORD))).await };
+        let silent =
+            |_| Problem::Waiting(format!("the registry waits for its bucket: no answer within {AT_START:?}"));
+        self.wait(asked).map(drop).map_err(silent)
     }
 
     /// Refuses a bucket that can't be read, or that a newer program has written. Says whether it is a new one.
