@@ -1,8 +1,10 @@
-//! Generates the gRPC services between nodes from `proto/cluster.proto`, without `protoc`.
+//! Generates the gRPC services between nodes, and the client of etcd, from `proto/`, without `protoc`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    println!("cargo:rerun-if-changed=proto/cluster.proto");
-    let descriptors = protox::compile(["cluster.proto"], ["proto"])?;
-    tonic_prost_build::configure().compile_fds(descriptors)?;
+    println!("cargo:rerun-if-changed=proto");
+    tonic_prost_build::configure().compile_fds(protox::compile(["cluster.proto"], ["proto"])?)?;
+    tonic_prost_build::configure()
+        .build_server(false)
+        .compile_fds(protox::compile(["etcd.proto"], ["proto"])?)?;
     Ok(())
 }

@@ -3,6 +3,8 @@
 mod alone;
 pub mod lifecycle;
 pub mod read;
+pub mod recovery;
+pub mod stores;
 pub mod write;
 
 use crate::config::{ClusterConfig, LocalInfo, LocalNodeState};
@@ -11,7 +13,7 @@ use crate::manager::Manager;
 use crate::manager::events::ClusterEvent;
 use crate::needs::{self, Needs};
 use crate::node::{Layout, Node, Settings};
-use crate::raft::store::RaftState;
+use crate::store::LogState;
 use gantry_model::node::NodeRole;
 use gantry_planner::State;
 use std::collections::BTreeSet;
@@ -115,9 +117,9 @@ impl Cluster {
         self.manager().map_or_else(|_| jiff::Timestamp::now(), |manager| manager.store.now())
     }
 
-    /// Where this manager stands in Raft; `None` on other nodes.
-    pub fn raft_state(&self) -> Option<RaftState> {
-        self.manager().ok().map(|manager| manager.store.raft_state())
+    /// Where this manager stands in the store's log; `None` on other nodes.
+    pub fn log_state(&self) -> Option<LogState> {
+        self.manager().ok().map(|manager| manager.store.log_state())
     }
 
     /// Follows changes to services, nodes, networks, secrets and configs while this node is a manager.

@@ -1,6 +1,7 @@
 //! The daemon's settings for the cluster, and the cluster's information about this node for the daemon.
 
 use crate::executor::Executor;
+use crate::store::spec::StoreSpec;
 use gantry_model::id::NodeId;
 use gantry_model::node::Availability;
 use gantry_model::swarm::{Cluster as ClusterObject, JoinTokens, SwarmSpec};
@@ -108,6 +109,8 @@ pub struct InitRequest {
     pub availability: Availability,
     /// Who can join.
     pub reach: Reach,
+    /// Where the state is kept.
+    pub store: StoreSpec,
 }
 
 /// Who can join a new cluster.

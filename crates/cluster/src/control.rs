@@ -12,7 +12,7 @@ pub mod swarm;
 
 use crate::error::{Error, Result};
 use crate::manager::Manager;
-use crate::raft::store::ProposeError;
+use crate::store::ProposeError;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{Scale, Service};
 use gantry_planner::validate::Invalid;
@@ -62,6 +62,8 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
         }
         Request::FinishMove { task } => change(manager, |state| moving::finish(state, &task)).await,
         Request::GiveUpMove { task } => change(manager, |state| moving::give_up(state, &task)).await,
+        Request::MoveStore { to, dry_run } => manager.move_store(to, dry_run).await.map(|()| Reply::Done),
+        Request::Supersede { generation } => manager.supersede(generation).await.map(|()| Reply::Done),
         Request::Attach(request) => attachments::attach(manager, request).await,
         Request::Detach { node, task } => attachments::detach(manager, &node, task).await,
         Request::Read => manager.store.confirm().await.map(|()| Reply::Done),

@@ -1,15 +1,15 @@
 //! The leader's own work, from the start of its leadership to the end: make plans, scale services, watch
-//! the nodes' heartbeats, and keep Raft's membership as the operator wants it. No loop takes data from what woke it;
+//! the nodes' heartbeats, and keep the store's membership as the operator wants it. No loop takes data from what woke it;
 //! each one reads the store.
 
 mod members;
+mod news;
 mod nodes;
 mod plan;
 mod scale;
 mod webhooks;
 
 use crate::manager::Manager;
-use crate::raft::store::RaftState;
 use gantry_model::id::NodeId;
 use jiff::SignedDuration;
 use std::time::{Duration, Instant};
@@ -89,10 +89,10 @@ pub async fn run(manager: Manager) {
 async fn lead(manager: &Manager, stopped: &CancellationToken) {
     let term = Term { manager: manager.clone(), since: Instant::now(), end: stopped.child_token() };
     // Another manager may have led between two looks, and given out leases.
-    let election = manager.store.raft_state().term;
+    let election = manager.store.log_state().term;
     let watcher = async {
-        let goes_on = |raft: RaftState| raft.leads && raft.term == election;
-        while goes_on(manager.store.raft_state()) && term.pause(TICK).await {}
+        let goes_on = || manager.store.leads() && manager.store.log_state().term == election;
+        while goes_on() && term.pause(TICK).await {}
         term.end.cancel();
     };
     tokio::join!(
@@ -101,6 +101,7 @@ async fn lead(manager: &Manager, stopped: &CancellationToken) {
             term.learn_time().await;
             tokio::join!(plan::run(term.clone()), nodes::run(term.clone()))
         },
+        news::run(term.clone()),
         scale::run(term.clone()),
         webhooks::run(term.clone()),
         members::run(term.clone())

@@ -1,4 +1,4 @@
-//! Raft, identity, leader loops, dispatcher and agent. This crate knows nothing about containers: an
+//! The store (Raft or etcd), identity, leader loops, dispatcher and agent. This crate knows nothing about containers: an
 //! [`Executor`] runs them.
 //!
 //! Public interface, for `daemon`:
@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod config;
 pub mod control;
 pub mod error;
+pub(crate) mod etcd;
 pub mod executor;
 pub(crate) mod format;
 pub mod identity;
@@ -21,9 +22,12 @@ pub(crate) mod node;
 pub(crate) mod orders;
 pub(crate) mod raft;
 pub(crate) mod rpc;
+pub(crate) mod store;
 
 pub use cluster::Cluster;
 pub use cluster::read::public_task;
+pub use cluster::recovery::{Recovery, RepairRequest, RestoreRequest};
+pub use cluster::stores::{ManagerInfo, StoreInfo};
 pub use config::{
     ClusterConfig, InitRequest, JoinRequest, LocalInfo, LocalNodeState, Reach, RemoteManager, Rotate,
     SwarmInfo, Timing,
@@ -35,7 +39,8 @@ pub use executor::{
     LogStream, TaskContext, TaskController, TaskError, TaskExit, async_trait,
 };
 pub use manager::events::ClusterEvent;
-pub use raft::store::RaftState;
+pub use store::LogState;
+pub use store::spec::StoreSpec;
 
 /// Messages between nodes, generated from `proto/cluster.proto`.
 #[allow(missing_docs, clippy::all)]

@@ -1,4 +1,4 @@
-//! A manager: Raft, the server that other nodes call, and the leader's loops while this node leads.
+//! A manager: its store, the server that other nodes call, and the leader's loops while this node leads.
 //!
 //! | task | woken by | publishes |
 //! |---|---|---|
@@ -6,7 +6,7 @@
 //! | events ([`events`]) | changes of the store | events for created, updated and removed objects |
 //! | leadership ([`crate::leader`]) | changes of the store and of leadership, timers | proposals |
 //!
-//! To stop a manager, its token is cancelled first, which ends connections and loops. Then Raft stops.
+//! To stop a manager, its token is cancelled first, which ends connections and loops. Then the store stops.
 
 pub mod control;
 pub mod dispatcher;
@@ -15,34 +15,36 @@ pub mod hub;
 pub mod identity;
 pub mod images;
 pub mod logs;
+pub mod moving;
 pub mod raft;
+pub mod standing;
 pub mod tunnels;
 
-use crate::config::Timing;
+use crate::config::{RemoteManager, Timing};
 use crate::control::request::{Outcome, Reply, Request};
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::Executor;
 use crate::identity::tls::Credentials;
-use crate::identity::vault::Vault;
 use crate::leader;
 use crate::orders::Desk;
 use crate::proto;
 use crate::proto::control_client::ControlClient;
-use crate::raft::store::Store;
 use crate::rpc::dial::{Callee, Dialer, LARGEST_MESSAGE};
 use crate::rpc::listen;
 use crate::rpc::place::Listener;
 use crate::rpc::status::{error_of, is_transport, never_connected};
+use crate::store::Store;
+use crate::store::shelf::Shelf;
 use gantry_model::id::NodeId;
 use gantry_planner::State;
 use hub::Hub;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::Status;
+use tonic::transport::Channel;
 
 /// How long a follower waits until it sees a write that the leader confirmed.
 const CATCH_UP: Duration = Duration::from_secs(5);
@@ -52,6 +54,8 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 pub struct Manager {
     /// The store.
     pub store: Store,
+    /// The files of the store.
+    pub shelf: Shelf,
     /// Connections to other nodes.
     pub dialer: Dialer,
     /// Sessions of agents. They are used while this node leads.
@@ -66,8 +70,10 @@ pub struct Manager {
     invitations: Arc<tunnels::Invitations>,
     /// Held during a user's write, so that there is one at a time.
     writes: Arc<Mutex<()>>,
-    /// Held during a change of Raft's membership, so that there is one at a time.
+    /// Held during a change of the store's membership, so that there is one at a time.
     membership: Arc<Mutex<()>>,
+    /// Held while the news for one node are made.
+    turn: Arc<Mutex<()>>,
     events: tokio::sync::broadcast::Sender<events::ClusterEvent>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -75,10 +81,8 @@ pub struct Manager {
 
 /// What a manager needs to start.
 pub struct ManagerConfig {
-    /// Folder of the Raft log and snapshots.
-    pub folder: PathBuf,
-    /// Seals the content of that folder.
-    pub vault: Vault,
+    /// The files of its store.
+    pub shelf: Shelf,
     /// TLS.
     pub credentials: Credentials,
     /// Connections to other nodes.
@@ -92,15 +96,14 @@ pub struct ManagerConfig {
 }
 
 impl Manager {
-    /// Starts Raft and the server on a socket that is already bound.
+    /// Starts the store and the server on a socket that is already bound.
     pub async fn start(config: ManagerConfig, listener: Listener) -> Result<Self> {
         let id = config.credentials.current().identity.subject.node_id.clone();
-        crate::identity::files::make_folder(&config.folder)
-            .map_err(|e| Error::trouble("prepare the Raft store", &e))?;
         let (dialer, timing) = (config.dialer.clone(), config.timing.clone());
-        let store = Store::open(&config.folder, &config.vault, id, dialer, timing).await?;
+        let store = Store::open(&config.shelf, id, dialer, timing).await?;
         let manager = Self {
             store,
+            shelf: config.shelf,
             dialer: config.dialer,
             hub: Arc::new(Hub::default()),
             desk: Arc::default(),
@@ -109,6 +112,7 @@ impl Manager {
             invitations: Arc::default(),
             writes: Arc::default(),
             membership: Arc::default(),
+            turn: Arc::default(),
             events: config.events,
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -177,8 +181,10 @@ impl Manager {
                     self.store.wait_applied(outcome.index, CATCH_UP).await?;
                     return Ok(reply);
                 }
-                Err(Attempt::Final(error)) => return Err(error),
-                Err(Attempt::Again) if Instant::now() >= deadline => return Err(Error::no_leader()),
+                Err(Attempt::Final(error)) => return Err(self.store.explain(error)),
+                Err(Attempt::Again) if Instant::now() >= deadline => {
+                    return Err(self.store.explain(Error::no_leader()));
+                }
                 Err(Attempt::Again) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
         }
@@ -191,7 +197,9 @@ impl Manager {
         let begun = Instant::now();
         loop {
             let Err(error) = self.write(Request::Read).await else { return Ok(()) };
-            if error.kind != ErrorKind::Unavailable || self.store.patience().is_zero() {
+            // A store from which the state has moved knows all of it.
+            let is_hopeless = self.store.patience().is_zero() || self.store.moved_to().is_some();
+            if error.kind != ErrorKind::Unavailable || is_hopeless {
                 tracing::debug!(%error, "answering with what this manager knows");
                 return Ok(());
             }
@@ -205,7 +213,8 @@ impl Manager {
     /// The state after [`Manager::catch_up`].
     pub async fn current_state(&self) -> Result<Arc<State>> {
         self.catch_up().await?;
-        Some(self.store.read()).filter(|state| state.cluster().is_some()).ok_or_else(Error::no_leader)
+        let state = Some(self.store.read()).filter(|state| state.cluster().is_some());
+        state.ok_or_else(|| self.store.explain(Error::no_leader()))
     }
 
     async fn try_write(&self, request: &Request, deadline: Instant) -> Result<Outcome, Attempt> {
@@ -214,11 +223,7 @@ impl Manager {
         if leader.node_id == *self.store.id() {
             return self.execute(request.clone()).await.map_err(Attempt::Final);
         }
-        let channel = self.dialer.channel(&leader.addr, &Callee::Node(leader.node_id.clone()));
-        let channel = channel.map_err(|e| Attempt::Final(Error::trouble("reach the leader", &e)))?;
-        let mut client = ControlClient::new(channel)
-            .max_decoding_message_size(LARGEST_MESSAGE)
-            .max_encoding_message_size(LARGEST_MESSAGE);
+        let mut client = self.control_of(&leader).map_err(Attempt::Final)?;
         let data = serde_json::to_vec(request)
             .map_err(|e| Attempt::Final(Error::trouble("forward the request", &e)))?;
         let limit = request.patience(self.timing.write_timeout);
@@ -228,6 +233,15 @@ impl Manager {
             Ok(Err(status)) => Err(Attempt::of(&status)),
             Err(_) => Err(Attempt::Final(Error::no_leader())),
         }
+    }
+
+    /// A client for another manager.
+    fn control_of(&self, other: &RemoteManager) -> Result<ControlClient<Channel>> {
+        let channel = self.dialer.channel(&other.addr, &Callee::Node(other.node_id.clone()));
+        let channel = channel.map_err(|e| Error::trouble(format!("reach manager {}", other.addr), &e))?;
+        Ok(ControlClient::new(channel)
+            .max_decoding_message_size(LARGEST_MESSAGE)
+            .max_encoding_message_size(LARGEST_MESSAGE))
     }
 
     /// Executes a write here. The caller knows that this node leads.
@@ -252,7 +266,7 @@ impl Manager {
         Arc::clone(&self.writes).lock_owned().await
     }
 
-    /// Locks the changes of Raft's membership.
+    /// Locks the changes of the store's membership.
     pub async fn membership(&self) -> tokio::sync::OwnedMutexGuard<()> {
         Arc::clone(&self.membership).lock_owned().await
     }
@@ -268,7 +282,14 @@ impl Manager {
     /// The refusal of a manager that is not the leader.
     pub fn not_leading(&self) -> Status {
         let leader = self.store.leader().filter(|leader| leader.node_id != *self.store.id());
-        crate::rpc::status::redirect(leader)
+        // The caller may be a stranger, who must not learn where etcd is.
+        let error = match self.store.trouble() {
+            Some(_) => Error::unavailable(
+                "The swarm does not have a leader: it waits for etcd. `docker info` on a manager says why",
+            ),
+            None => Error::no_leader(),
+        };
+        crate::rpc::status::refusal(error, leader)
     }
 }
 

@@ -12,6 +12,7 @@ pub mod address;
 pub mod join;
 #[cfg(test)]
 mod release;
+mod succession;
 mod supervisor;
 
 use crate::agent::{Agent, AgentConfig};
@@ -28,6 +29,8 @@ use crate::proto::{Empty, JoinRaftRequest};
 use crate::rpc::dial::Dialer;
 use crate::rpc::leader::LeaderCalls;
 use crate::rpc::place::{Listener, Place};
+use crate::store::Members;
+use crate::store::shelf::{self, Shelf};
 use gantry_model::id::{ClusterId, NodeId};
 use gantry_model::node::NodeRole;
 use serde::{Deserialize, Serialize};
@@ -70,6 +73,11 @@ impl Settings {
         self.listen.is_none()
     }
 
+    /// The members of a store that begins with this node alone.
+    pub fn as_only_member(&self) -> Members {
+        Members::from([(self.node_id.clone(), self.advertise.clone())])
+    }
+
     /// Where its manager accepts connections, as this node itself reaches it.
     fn own_place(&self) -> Place {
         match self.listen {
@@ -93,9 +101,9 @@ impl Layout {
         self.0.join("certificates")
     }
 
-    /// Folder of the Raft log and snapshots.
-    pub fn raft(&self) -> PathBuf {
-        self.0.join("raft")
+    /// The files of a manager's stores.
+    pub fn shelf(&self, vault: &Vault) -> Shelf {
+        Shelf::new(self.0.clone(), vault.clone())
     }
 
     fn agent(&self) -> PathBuf {
@@ -126,23 +134,16 @@ impl Layout {
     /// Forgets the cluster: first the file which says that the node is part of one, then the rest. Blocks.
     pub fn wipe(&self) -> Result<()> {
         remove(&self.settings(), |path| std::fs::remove_file(path))?;
-        for folder in [self.raft(), self.agent(), self.certificates()] {
+        shelf::wipe(&self.0)?;
+        for folder in [self.agent(), self.certificates()] {
             remove(&folder, |path| std::fs::remove_dir_all(path))?;
         }
         Ok(())
     }
-
-    /// Deletes only Raft's files, all in one step, because a part of a log could be mistaken for a complete
-    /// one. Blocks.
-    pub fn wipe_raft(&self) -> Result<()> {
-        let gone = self.0.join("raft.gone");
-        remove(&gone, |path| std::fs::remove_dir_all(path))?;
-        remove(&self.raft(), |path| std::fs::rename(path, &gone))?;
-        remove(&gone, |path| std::fs::remove_dir_all(path))
-    }
 }
 
-fn remove(path: &Path, act: impl Fn(&Path) -> std::io::Result<()>) -> Result<()> {
+/// Removes a file or a folder that may be missing.
+pub fn remove(path: &Path, act: impl Fn(&Path) -> std::io::Result<()>) -> Result<()> {
     match act(path) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
             Err(Error::trouble(format!("remove {}", path.display()), &e))
@@ -265,7 +266,7 @@ impl Node {
         *self.shared.manager.write().unwrap_or_else(PoisonError::into_inner) = manager;
     }
 
-    /// Whether this node is a member of Raft, as far as it knows.
+    /// Whether this node is a member of the store, as far as it knows.
     pub fn is_member(&self) -> bool {
         let id = self.settings().node_id;
         self.manager().is_some_and(|manager| {
@@ -273,10 +274,14 @@ impl Node {
         })
     }
 
-    /// Asks the leader to make this node a member of Raft.
+    /// Asks the leader to make this node a member of the store.
     async fn join_raft(&self, manager: &Manager) -> Result<()> {
-        let incarnation = manager.store.novice().incarnation().to_owned();
-        let request = JoinRaftRequest { addr: self.settings().advertise, incarnation };
+        let store = &manager.store;
+        let request = JoinRaftRequest {
+            addr: self.settings().advertise,
+            incarnation: store.embedded().map_or("", |raft| raft.novice().incarnation()).to_owned(),
+            generation: store.description().generation,
+        };
         let asked = self.shared.calls.call(|channel| {
             let request = request.clone();
             async move { ControlClient::new(channel).join_raft(request).await }
@@ -361,8 +366,7 @@ async fn start_manager(
         .await
         .map_err(|e| Error::precondition(format!("failed to listen on remote API address {place}: {e}")))?;
     let manager = ManagerConfig {
-        folder: Layout(config.state_dir.clone()).raft(),
-        vault: vault.clone(),
+        shelf: Layout(config.state_dir.clone()).shelf(vault),
         credentials: credentials.clone(),
         dialer: dialer.clone(),
         timing: config.timing.clone(),

@@ -8,9 +8,9 @@ pub use change::OrdersChange;
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::overlay::OverlayState;
 use gantry_model::task::{Task, TaskState};
-use gantry_planner::{Assigner, Assignment, Revision, State};
+use gantry_planner::{Assigner, Assignment, Concerned, Revision, State};
 use serde::{Deserialize, Serialize};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The assignment of one node: its tasks (including ended ones that are still listed), what they use, and the
 /// cluster's networks. The node removes everything from an earlier assignment that is no longer in this one.
@@ -21,6 +21,9 @@ pub struct Orders {
     pub assignment: Assignment,
 }
 
+/// An assignment, and what identifies it.
+type Revised = (Revision, Orders);
+
 /// Makes the assignments of all nodes. Common parts are made once, and a node's assignment only if it may
 /// have changed.
 #[derive(Default)]
@@ -29,27 +32,32 @@ pub struct Desk {
 }
 
 impl Desk {
-    /// The assignment of a node in this state or a newer one; `None` if the node knows it already.
-    pub fn orders(
-        &self,
-        state: &Arc<State>,
-        node: &NodeId,
-        known: Option<&Revision>,
-    ) -> Option<(Revision, Orders)> {
-        let mut assigner = self.assigner.lock().unwrap_or_else(PoisonError::into_inner);
+    fn lock(&self) -> MutexGuard<'_, Option<Assigner>> {
+        self.assigner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Moves on to a state, unless it has a newer one. `tell` gets the index of the present state and the nodes that the step
+    /// concerns, before anybody sees it.
+    pub fn advance(&self, state: &Arc<State>, tell: impl FnOnce(u64, Concerned)) {
+        let mut assigner = self.lock();
+        let concerned = assigner.as_mut().map_or(Concerned::All, |assigner| assigner.advance(state));
         let assigner = assigner.get_or_insert_with(|| Assigner::new(Arc::clone(state)));
-        assigner.advance(state);
-        let revision = assigner.revision(node);
-        if known == Some(&revision) {
-            return None;
-        }
-        let assignment = assigner.assignment(node);
-        Some((revision, Orders { assignment }))
+        tell(assigner.state().index(), concerned);
+    }
+
+    /// The present state, and a node's assignment in it unless the node knows that already. `None` if this manager does not
+    /// lead any more.
+    pub fn orders(&self, node: &NodeId, known: Option<&Revision>) -> Option<(Arc<State>, Option<Revised>)> {
+        let mut assigner = self.lock();
+        let assigner = assigner.as_mut()?;
+        let revision = Some(assigner.revision(node)).filter(|revision| known != Some(revision));
+        let news = revision.map(|revision| (revision, Orders { assignment: assigner.assignment(node) }));
+        Some((Arc::clone(assigner.state()), news))
     }
 
     /// Forgets the state, because this manager no longer leads.
     pub fn clear(&self) {
-        *self.assigner.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.lock() = None;
     }
 }
 

@@ -1,5 +1,5 @@
-//! Consensus: openraft over our log, state machine and network. The rest of the crate uses it through
-//! [`store::Store`].
+//! The embedded store: openraft over our log, state machine and network. The rest of the crate uses it through
+//! [`crate::store::Store`].
 //!
 //! | module | what it holds |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | [`machine`] | the planner's state in memory, its snapshots on disk |
 //! | [`network`] | calls to the other managers |
 //! | [`novice`] | a manager that starts without a log, and may not vote yet |
-//! | [`store`] | the interface for the rest of the crate: propose, read, follow |
+//! | [`store`] | all of that as a [`crate::store::Backend`] |
 
 pub mod log;
 pub mod machine;
@@ -16,12 +16,10 @@ pub mod novice;
 pub mod recovery;
 pub mod store;
 
+use crate::store::Command;
 use gantry_model::id::NodeId;
-use gantry_planner::change::{Change, Refused};
-use jiff::Timestamp;
+use gantry_planner::change::Refused;
 use serde::{Deserialize, Serialize};
-use std::fmt;
-use std::sync::Arc;
 
 pub use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf};
 
@@ -50,41 +48,9 @@ pub struct Member {
 /// openraft with our types.
 pub type Raft = openraft::Raft<Types, machine::Machine>;
 
-/// The data of a log entry: a batch of changes, and the time of the leader that proposed it. Clones share the
-/// changes.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Command {
-    /// The time on the leader's clock.
-    pub at: Timestamp,
-    /// The changes. All of them are applied, or none.
-    #[serde(with = "shared")]
-    pub changes: Arc<Vec<Change>>,
-}
-
-impl fmt::Display for Command {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} changes", self.changes.len())
-    }
-}
-
 /// The result of a command.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Applied {
     /// Why the state refused the batch.
     pub refused: Option<Refused>,
-}
-
-mod shared {
-    //! Writes a shared list to JSON like a normal list.
-    use gantry_planner::change::Change;
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-    use std::sync::Arc;
-
-    pub fn serialize<S: Serializer>(changes: &Arc<Vec<Change>>, serializer: S) -> Result<S::Ok, S::Error> {
-        changes.as_ref().serialize(serializer)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Vec<Change>>, D::Error> {
-        Vec::deserialize(deserializer).map(Arc::new)
-    }
 }

@@ -113,8 +113,13 @@ fn takes_archive(method: &Method, path: &str) -> bool {
     let parts: Vec<&str> = path.split('/').skip(1).collect();
     matches!(
         (method, parts.as_slice()),
-        (&Method::POST, ["build"] | ["images", "create" | "load"] | ["plugins", "create"])
-            | (&Method::PUT, ["containers", _, "archive"])
+        (
+            &Method::POST,
+            ["build"]
+                | ["images", "create" | "load"]
+                | ["plugins", "create"]
+                | ["gantry", "store", "restore"]
+        ) | (&Method::PUT, ["containers", _, "archive"])
     )
 }
 

@@ -29,6 +29,7 @@ mod schedulers;
 mod secrets;
 mod services;
 mod settings;
+mod store;
 mod swarm;
 mod system;
 mod tasks;
@@ -58,6 +59,7 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(volumes::routes())
         .merge(plugins::routes())
         .merge(swarm::routes())
+        .merge(store::routes())
         .merge(migration::routes())
         .merge(nodes::routes())
         .merge(panel::routes())

@@ -13,10 +13,13 @@ use crate::manager::events::BACKLOG;
 use crate::manager::identity::new_node;
 use crate::node::{Layout, Node, Settings, address, join};
 use crate::raft::recovery;
+use crate::store::key::StoreKey;
+use crate::store::shelf::Description;
+use crate::store::{Seed, blocking};
 use gantry_model::id::{ClusterId, NetworkId, NodeId};
 use gantry_model::node::NodeRole;
 use gantry_model::swarm::{Cluster as ClusterObject, SwarmSpec};
-use gantry_planner::{ClusterRecord, ClusterSecrets, init, validate};
+use gantry_planner::{ClusterRecord, ClusterSecrets, State, init, validate};
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, RwLock};
@@ -34,6 +37,9 @@ const FIRST_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
 pub(super) fn condition(node: &Node) -> (LocalNodeState, String) {
     if let Some(why) = node.manager().and_then(|manager| manager.store.stopped()) {
         return (LocalNodeState::Error, raft_stopped(&why).message);
+    }
+    if let Some(trouble) = node.manager().and_then(|manager| manager.store.trouble()) {
+        return (LocalNodeState::Active, trouble);
     }
     let link = node.agent().link().borrow().clone();
     match link {
@@ -53,10 +59,6 @@ pub(super) fn raft_stopped(why: &str) -> Error {
     Error::unavailable(format!(
         "this manager's part in Raft has stopped, and is started again until it runs: {why}"
     ))
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|e| Error::trouble("work on the swarm's files", &e))?
 }
 
 impl Cluster {
@@ -111,7 +113,7 @@ impl Cluster {
         }
     }
 
-    async fn start_unlocked(&self, settings: Settings, vault: Vault) -> Result<()> {
+    pub(super) async fn start_unlocked(&self, settings: Settings, vault: Vault) -> Result<()> {
         let (folder, keys) = (self.shared.layout.certificates(), vault.clone());
         let identity = blocking(move || {
             NodeIdentity::load(&folder, &keys).map_err(|e| Error::damaged("read the node's certificate", &e))
@@ -124,7 +126,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn keep_trying(&self, unlock: Option<UnlockKey>, error: Error) {
+    pub(super) fn keep_trying(&self, unlock: Option<UnlockKey>, error: Error) {
         tracing::error!(%error, "this node's part in the swarm does not start; trying again");
         self.set_slot(Slot::Failing(error.message));
         tokio::spawn(self.clone().restart(unlock));
@@ -170,6 +172,15 @@ impl Cluster {
     pub async fn init(&self, request: InitRequest) -> Result<NodeId> {
         let _changing = self.shared.changing.lock().await;
         match self.slot() {
+            Slot::Inside(node)
+                if !request.store.is_embedded()
+                    && (request.force_new_cluster || node.settings().is_alone()) =>
+            {
+                return Err(Error::precondition(
+                    "this node has a state already, so --store does not apply: leave it out and then run `gantry swarm store \
+                     move`, or run `gantry swarm repair --store`",
+                ));
+            }
             Slot::Inside(node) if request.force_new_cluster => return self.recover(node, &request).await,
             Slot::Inside(node) if request.reach == Reach::Alone => return Ok(node.settings().node_id),
             Slot::Inside(node) if node.settings().is_alone() => {
@@ -187,18 +198,27 @@ impl Cluster {
         };
         let founding = Founding::new(&request, spec, self.shared.config.timing.certificate_validity)?;
         let id = founding.identity.subject.node_id.clone();
-        let settings = Settings {
-            format: Settings::FORMAT,
-            node_id: id.clone(),
-            cluster_id: founding.record.cluster.id.clone(),
-            listen: addresses.listen,
-            advertise: addresses.advertise.clone(),
-            data_path: addresses.data_path,
-            managers: vec![RemoteManager { node_id: id.clone(), addr: addresses.advertise }],
-        };
+        let settings = addresses.settings(&founding.identity);
+        let mut store = Description::asked(&request.store, StoreKey::new(&founding.record))?;
+        store.check().await?;
         let vault = self.begin(&settings, &founding.identity).await?;
+        if store.etcd.is_some() {
+            let seed = Seed::next(&State::default(), settings.as_only_member(), 0);
+            store = store.with(&seed);
+            let shelf = self.shared.layout.shelf(&vault);
+            shelf.found(&store, &seed).await?;
+            let present = store.clone();
+            blocking(move || shelf.switch(&present)).await?;
+        }
         let (config, events) = (self.shared.config.clone(), self.shared.events.clone());
-        let node = Node::start(config, settings.clone(), founding.identity.clone(), vault, events).await?;
+        let node = match Node::start(config, settings.clone(), founding.identity.clone(), vault, events).await
+        {
+            Ok(node) => node,
+            Err(error) => {
+                store.uproot().await;
+                return Err(error);
+            }
+        };
         match self.found(&node, founding, &settings).await {
             Ok(()) => {
                 self.set_slot(Slot::Inside(node));
@@ -206,6 +226,7 @@ impl Cluster {
             }
             Err(error) => {
                 node.shutdown().await;
+                store.uproot().await;
                 let layout = self.shared.layout.clone();
                 blocking(move || layout.wipe()).await?;
                 Err(error)
@@ -217,7 +238,10 @@ impl Cluster {
     /// cluster.
     async fn found(&self, node: &Node, founding: Founding, settings: &Settings) -> Result<()> {
         let manager = node.manager().ok_or_else(Error::not_manager)?;
-        manager.store.initialize(&settings.advertise).await?;
+        if let Some(raft) = manager.store.embedded() {
+            raft.initialize(&settings.advertise).await?;
+        }
+        manager.store.wait_leader(JOIN).await?;
         let first = new_node(settings.node_id.clone(), NodeRole::Manager, founding.request.availability);
         let ingress =
             NetworkId::from_random(random().map_err(|e| Error::trouble("make the ingress network", &e))?);
@@ -233,7 +257,7 @@ impl Cluster {
     }
 
     /// Removes files that an earlier cluster left, makes a vault, and writes the identity.
-    async fn begin(&self, settings: &Settings, identity: &NodeIdentity) -> Result<Vault> {
+    pub(super) async fn begin(&self, settings: &Settings, identity: &NodeIdentity) -> Result<Vault> {
         let (layout, identity) = (self.shared.layout.clone(), identity.clone());
         tracing::info!(node = %settings.node_id, cluster = %settings.cluster_id, address = settings.advertise, "entering a swarm");
         blocking(move || {
@@ -267,20 +291,36 @@ impl Cluster {
     }
 
     /// Starts this node's manager again with other addresses, as the only member of its cluster.
-    pub(super) async fn continue_at(&self, node: &Node, mut settings: Settings) -> Result<Manager> {
+    pub(super) async fn continue_at(&self, node: &Node, settings: Settings) -> Result<Manager> {
+        let old = node.manager().ok_or_else(Error::not_manager)?;
+        let present = old.store.description().clone();
+        if present.etcd.is_some() {
+            return self.continue_with(node, settings, &old.store.newest(), present).await;
+        }
+        let (id, addr) = (settings.node_id.clone(), settings.advertise.clone());
+        let rewrite = move || {
+            recovery::only_member(&old.shelf.folder(present.generation), old.shelf.vault(), &id, &addr)
+        };
+        self.restart_alone(node, settings, rewrite).await
+    }
+
+    /// Stops this node's part, changes its files, and starts it as the only manager that it knows.
+    pub(super) async fn restart_alone(
+        &self,
+        node: &Node,
+        mut settings: Settings,
+        change: impl FnOnce() -> Result<()> + Send + 'static,
+    ) -> Result<Manager> {
         settings.managers =
             vec![RemoteManager { node_id: settings.node_id.clone(), addr: settings.advertise.clone() }];
         node.shutdown().await;
         self.set_slot(Slot::Failing("this node's part in the swarm starts again".into()));
-        let (layout, saved, vault) = (self.shared.layout.clone(), settings.clone(), node.vault().clone());
-        let recovered = blocking(move || {
-            recovery::only_member(&layout.raft(), &vault, &saved.node_id, &saved.advertise)?;
-            layout.save(&saved)
-        })
-        .await;
-        // Even if the recovery failed, the node starts again with its old state.
-        self.start_unlocked(settings.clone(), node.vault().clone()).await?;
-        recovered?;
+        let (layout, saved) = (self.shared.layout.clone(), settings.clone());
+        let changed = blocking(move || change().and_then(|()| layout.save(&saved))).await;
+        // Even if the change failed, the node starts again with its old state.
+        let started = self.start_unlocked(settings, node.vault().clone()).await;
+        started.inspect_err(|error| self.keep_trying(None, error.clone()))?;
+        changed?;
         let manager = self.manager()?;
         manager.store.wait_leader(JOIN).await?;
         Ok(manager)
@@ -394,11 +434,30 @@ pub(super) struct Addresses {
 impl Addresses {
     /// Those that the user asks for.
     pub fn asked(request: &InitRequest) -> Result<Self> {
-        let listen = address::listen(&request.listen_addr)?;
-        let advertise = address::advertise(&request.advertise_addr, listen, None)?;
-        let data_path = address::data_path(&request.data_path_addr, advertise)?;
+        Self::new(&request.listen_addr, &request.advertise_addr, &request.data_path_addr)
+    }
+
+    /// The same from the three texts of such a request.
+    pub fn new(listen: &str, advertise: &str, data_path: &str) -> Result<Self> {
+        let listen = address::listen(listen)?;
+        let advertise = address::advertise(advertise, listen, None)?;
+        let data_path = address::data_path(data_path, advertise)?;
         let listen = Some(address::listen_for(listen, advertise));
         Ok(Self { listen, advertise: advertise.to_string(), data_path })
+    }
+
+    /// The settings of a node with these addresses that knows no other manager.
+    pub fn settings(self, identity: &NodeIdentity) -> Settings {
+        let node_id = identity.subject.node_id.clone();
+        Settings {
+            format: Settings::FORMAT,
+            managers: vec![RemoteManager { node_id: node_id.clone(), addr: self.advertise.clone() }],
+            node_id,
+            cluster_id: identity.subject.cluster_id.clone(),
+            listen: self.listen,
+            advertise: self.advertise,
+            data_path: self.data_path,
+        }
     }
 
     /// Those of a node that nobody reaches.
@@ -422,11 +481,7 @@ impl Founding {
         let authority = Authority::generate(now).map_err(failed)?;
         let cluster_id = ClusterId::from_random(random().map_err(failed)?);
         let node_id = NodeId::from_random(random().map_err(failed)?);
-        let (key_pem, csr_pem) = ca::request().map_err(failed)?;
-        let life = life.unwrap_or(FIRST_LIFE);
-        let certificate =
-            authority.sign(&csr_pem, &node_id, NodeRole::Manager, &cluster_id, now, life).map_err(failed)?;
-        let identity = NodeIdentity::new(authority.root_pem.clone(), certificate, key_pem).map_err(failed)?;
+        let identity = first_identity(&authority, &node_id, &cluster_id, life)?;
         let root = authority.root_der().map_err(failed)?;
         let cluster = ClusterObject {
             id: cluster_id,
@@ -449,8 +504,23 @@ impl Founding {
     }
 }
 
+/// Key and certificate of a manager that has nobody to ask for them.
+pub(super) fn first_identity(
+    authority: &Authority,
+    node: &NodeId,
+    cluster: &ClusterId,
+    life: Option<Duration>,
+) -> Result<NodeIdentity> {
+    let failed = |e| Error::trouble("make this node's certificate", &e);
+    let (key_pem, csr_pem) = ca::request().map_err(failed)?;
+    let (now, life) = (SystemTime::now(), life.unwrap_or(FIRST_LIFE));
+    let certificate =
+        authority.sign(&csr_pem, node, NodeRole::Manager, cluster, now, life).map_err(failed)?;
+    NodeIdentity::new(authority.root_pem.clone(), certificate, key_pem).map_err(failed)
+}
+
 /// Waits until this node has a session with the leader and, if it is a manager, is a member of Raft.
-async fn wait_joined(node: &Node) -> Result<()> {
+pub(super) async fn wait_joined(node: &Node) -> Result<()> {
     let mut link = node.agent().link();
     let joined = async {
         link.wait_for(|link| *link == Link::Up).await.ok();
@@ -496,6 +566,10 @@ fn leave_warning(manager: &Manager) -> String {
     let mut text =
         String::from("You are attempting to leave the swarm on a node that is participating as a manager. ");
     let (all, reachable) = (manager.store.voters().len(), manager.store.reachable().len());
+    if manager.store.embedded().is_none() {
+        text.push_str("The state stays in etcd. Without a manager, only the key of `gantry swarm store key` reads it. Use `--force` to ignore this message.");
+        return text;
+    }
     if all <= 1 {
         text.push_str("Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message.");
         return text;

@@ -3,6 +3,7 @@
 
 use crate::config::Rotate;
 use crate::error::Error;
+use crate::store::spec::StoreSpec;
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
 use gantry_model::job::{JobAction, RunId};
 use gantry_model::network::NetworkSpec;
@@ -94,6 +95,15 @@ pub enum Request {
     },
     GiveUpMove {
         task: TaskId,
+    },
+    /// With `dry_run`, the managers only check that they can use the store.
+    MoveStore {
+        to: StoreSpec,
+        dry_run: bool,
+    },
+    /// A restore has made this generation. The present store takes no more writes.
+    Supersede {
+        generation: u64,
     },
     Attach(AttachRequest),
     Detach {
@@ -193,6 +203,7 @@ impl Request {
         match self {
             Self::Attach(_) => write + crate::control::ADDRESS,
             Self::Settle => write + crate::control::SETTLED,
+            Self::MoveStore { .. } => crate::manager::moving::LONGEST,
             _ => write,
         }
     }

@@ -253,7 +253,7 @@ fn cipher(key: &[u8; KEY_LEN]) -> Option<LessSafeKey> {
 
 /// AES-256-GCM with a random nonce, which precedes the ciphertext. This is safe for 2^32 messages under one
 /// key (NIST SP 800-38D, 8.3).
-fn encrypt(key: &[u8; KEY_LEN], bound: &[u8], plain: &[u8]) -> Result<Vec<u8>, IdentityError> {
+pub(crate) fn encrypt(key: &[u8; KEY_LEN], bound: &[u8], plain: &[u8]) -> Result<Vec<u8>, IdentityError> {
     let nonce: [u8; NONCE_LEN] = random()?;
     let mut text = plain.to_vec();
     let failed = || IdentityError::Unreadable("a text too long to be sealed".into());
@@ -264,7 +264,7 @@ fn encrypt(key: &[u8; KEY_LEN], bound: &[u8], plain: &[u8]) -> Result<Vec<u8>, I
     Ok([nonce.as_slice(), &text].concat())
 }
 
-fn decrypt(key: &[u8; KEY_LEN], bound: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn decrypt(key: &[u8; KEY_LEN], bound: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
     let (nonce, text) = sealed.split_first_chunk::<NONCE_LEN>()?;
     let mut text = text.to_vec();
     let plain = cipher(key)?

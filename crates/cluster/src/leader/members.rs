@@ -1,11 +1,11 @@
-//! Keeps Raft's membership as the operator wants it, and publishes it: removes demoted and deleted managers,
+//! Keeps the store's membership as the operator wants it, and publishes it: removes demoted and deleted managers,
 //! and records who is reachable. Promoted nodes ask to be added themselves ([`crate::manager::control`]).
 
 use super::Term;
 use crate::manager::Manager;
 use gantry_model::id::NodeId;
-use gantry_model::node::{ManagerStatus, NodeRole, Reachability};
-use std::collections::BTreeMap;
+use gantry_model::node::{ManagerStatus, NodeRole, NodeState, Reachability};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How often to check without a change in the store, which does not know the reachability.
@@ -13,9 +13,26 @@ const TICK: Duration = Duration::from_millis(250);
 
 pub async fn run(term: Term) {
     let mut changes = term.manager.store.watch();
+    // Only the leader writes a node's status as manager. So the other nodes need not be looked at again.
+    let mut listed: BTreeSet<NodeId> = {
+        let state = term.manager.store.read();
+        state
+            .nodes()
+            .iter()
+            .filter(|node| node.manager_status.is_some())
+            .map(|node| node.id.clone())
+            .collect()
+    };
     loop {
         changes.borrow_and_update();
-        reconcile(&term.manager).await;
+        reconcile(&term.manager, &mut listed).await;
+        if is_cut_off(&term) {
+            tracing::warn!(
+                "this manager reaches etcd, but most nodes do not reach it; another one is to lead"
+            );
+            drop(term.manager.store.hand_over().await);
+            term.pause(TICK).await;
+        }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(TICK) => {}
@@ -24,7 +41,21 @@ pub async fn run(term: Term) {
     }
 }
 
-async fn reconcile(manager: &Manager) {
+/// A lease in etcd says nothing about the way to this manager. If it went on, it would declare all other nodes down.
+fn is_cut_off(term: &Term) -> bool {
+    let (manager, span) = (&term.manager, term.manager.heartbeat() * 2);
+    let mut others = manager.store.reachable();
+    others.remove(manager.store.id());
+    let is_heard = |id: &NodeId| manager.hub.last_heard(id).unwrap_or(term.since).elapsed() < span;
+    if manager.store.embedded().is_some() || others.is_empty() || others.iter().any(is_heard) {
+        return false;
+    }
+    let state = manager.store.read();
+    let ready = || state.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
+    ready().filter(|node| is_heard(&node.id)).count() * 2 < ready().count()
+}
+
+async fn reconcile(manager: &Manager, listed: &mut BTreeSet<NodeId>) {
     let members: BTreeMap<NodeId, String> =
         manager.store.members().into_iter().map(|member| (member.node_id, member.addr)).collect();
     for id in members.keys() {
@@ -35,7 +66,8 @@ async fn reconcile(manager: &Manager) {
     }
     let (voters, reachable) = (manager.store.voters(), manager.store.reachable());
     let state = manager.store.read();
-    for node in state.nodes().iter() {
+    listed.extend(voters.iter().cloned());
+    for node in listed.iter().filter_map(|id| state.node(id)) {
         let wanted = voters.contains(&node.id).then(|| ManagerStatus {
             leader: node.id == *manager.store.id(),
             reachability: Some(match reachable.contains(&node.id) {

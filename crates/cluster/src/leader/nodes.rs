@@ -3,6 +3,7 @@
 
 use super::Term;
 use crate::config::LEASE;
+use futures_util::future::join_all;
 use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeState};
 use gantry_planner::silence::{Evidence, dead_nodes};
@@ -27,7 +28,7 @@ pub async fn run(term: Term) {
             return;
         }
         let state = term.manager.store.read();
-        let dead = dead_nodes(&state, &evidence(&term, &state));
+        let dead = dead_nodes(&state, &evidence(&term));
         // A node must be found dead twice in a row, because nodes do not all fall silent at the same moment
         // when a network fails.
         for id in dead.intersection(&suspects) {
@@ -35,11 +36,15 @@ pub async fn run(term: Term) {
         }
         suspects = dead;
         let limit = period * MISSED;
-        for node in state.nodes().iter() {
-            if matches!(node.status.state, NodeState::Ready | NodeState::Unknown) {
-                check_heartbeat(&term, node, limit).await;
-            }
-        }
+        let expected = state
+            .nodes()
+            .iter()
+            .filter(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown));
+        // A new leader has not heard any node yet. So each gets as much time as if it had just spoken.
+        let late = expected
+            .filter(|node| term.manager.hub.last_heard(&node.id).unwrap_or(term.since).elapsed() > limit);
+        // The store commits all of these together.
+        join_all(late.map(|node| miss(&term, &node.id, limit))).await;
         for id in lease::silent(&state) {
             fence(&term, &state, id).await;
         }
@@ -84,12 +89,12 @@ async fn record_clocks(term: &Term, state: &State) {
 }
 
 /// Collects which node hears which. Managers also speak to the leader through Raft.
-fn evidence(term: &Term, state: &State) -> Evidence {
-    let silent_for = term.manager.hub.silent_for();
-    // Usually no node is silent, and nothing needs to be collected.
-    if silent_for.values().all(BTreeSet::is_empty) || state.nodes().is_empty() {
+fn evidence(term: &Term) -> Evidence {
+    // Usually the leader misses no node, and nothing needs to be collected.
+    if term.manager.hub.silent_at(term.manager.store.id()).is_none_or(|silent| silent.is_empty()) {
         return Evidence::default();
     }
+    let silent_for = term.manager.hub.silent_for();
     let mut heard = term.manager.hub.heard_within(SPOKE);
     heard.extend(term.manager.store.reachable());
     Evidence { leader: term.manager.store.id().clone(), heard, silent_for }
@@ -100,21 +105,16 @@ async fn give_up(term: &Term, id: &NodeId) {
     mark(term, id, message, |node| !std::mem::replace(&mut node.status.gone, true)).await;
 }
 
-async fn check_heartbeat(term: &Term, node: &Node, limit: Duration) {
-    // A new leader has not heard any node yet. So each gets as much time as if it had just spoken.
-    let silent = term.manager.hub.last_heard(&node.id).unwrap_or(term.since).elapsed();
-    if silent > limit {
-        let message = format!("no heartbeat for {} s{}", limit.as_secs_f32(), clue(term, &node.id));
-        mark(term, &node.id, &message, |_| false).await;
-    }
+async fn miss(term: &Term, id: &NodeId, limit: Duration) {
+    let message = format!("no heartbeat for {} s{}", limit.as_secs_f32(), clue(term, id));
+    mark(term, id, &message, |_| false).await;
 }
 
 /// What else the leader knows about a node without heartbeats. If the node's kernel still answers, the
 /// machine is not the cause.
 fn clue(term: &Term, id: &NodeId) -> String {
     let store = &term.manager.store;
-    let unknown = |silent: &BTreeSet<NodeId>| silent.contains(id);
-    if term.manager.hub.silent_for().get(store.id()).is_none_or(unknown) {
+    if term.manager.hub.silent_at(store.id()).is_none_or(|silent| silent.contains(id)) {
         return String::new();
     }
     let own = store.members().into_iter().find(|member| member.node_id == *store.id());

@@ -2,8 +2,9 @@
 //! named.
 
 use super::Term;
-use crate::raft::store::ProposeError;
-use gantry_planner::{Ids, Planner};
+use crate::store::ProposeError;
+use gantry_planner::change::Expect;
+use gantry_planner::{Change, Ids, Object, Planner};
 use jiff::Timestamp;
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ use std::time::Duration;
 const REFUSED: Duration = Duration::from_millis(5);
 /// Pause when the store cannot be written.
 const STUCK: Duration = Duration::from_millis(200);
+/// New tasks in one batch: about a megabyte.
+const NEW_TASKS: usize = 1000;
 /// Longest sleep: a clock that jumps must not stop the cluster.
 const LONGEST: Duration = Duration::from_secs(30);
 
@@ -50,8 +53,8 @@ pub async fn run(term: Term) {
             }
             continue;
         }
-        match term.manager.store.propose(plan.changes).await {
-            Ok(_) => {}
+        match write(&term, plan.changes).await {
+            Ok(()) => {}
             Err(ProposeError::Refused(refused)) => {
                 tracing::debug!(error = %crate::error::chain(&refused), "the plan is overtaken; planning again");
                 term.pause(REFUSED).await;
@@ -65,6 +68,47 @@ pub async fn run(term: Term) {
     }
 }
 
+async fn write(term: &Term, changes: Vec<Change>) -> Result<(), ProposeError> {
+    for batch in batches(changes) {
+        // Another leader's plans may have made the rest outdated.
+        if term.end.is_cancelled() {
+            return Err(ProposeError::NoLeader);
+        }
+        term.manager.store.propose(batch).await?;
+    }
+    Ok(())
+}
+
+/// A plan is one batch, but for very many new tasks of services. Those follow in batches of their own, between which the store
+/// takes other writes. If they are lost, the next plan finds their slots empty.
+fn batches(changes: Vec<Change>) -> Vec<Vec<Change>> {
+    let (mut batches, mut count) = (vec![Vec::new()], 0);
+    for change in changes {
+        let can_wait = matches!(&change, Change::Put { object: Object::Task(task), expect: Expect::Absent } if task.work.is_none());
+        let place = if can_wait { count / NEW_TASKS } else { 0 };
+        count += usize::from(can_wait);
+        batches.resize_with(batches.len().max(place + 1), Vec::new);
+        batches[place].push(change);
+    }
+    batches
+}
+
 fn until(time: Timestamp, now: Timestamp) -> Duration {
     Duration::try_from(time.duration_since(now)).unwrap_or_default().min(LONGEST)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_new_tasks_beyond_a_thousand_leave_the_first_batch() {
+        let new = Change::create(Object::Task(Box::default()));
+        let other = Change::replace(Object::Task(Box::default()));
+        let sizes = |count| {
+            let changes = std::iter::repeat_n(new.clone(), count).chain([other.clone()]).collect();
+            batches(changes).iter().map(Vec::len).collect::<Vec<_>>()
+        };
+        assert_eq!((sizes(0), sizes(1000), sizes(2001)), (vec![1], vec![1001], vec![1001, 1000, 1]));
+    }
 }

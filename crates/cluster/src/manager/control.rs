@@ -1,4 +1,4 @@
-//! Answers calls of other managers to the leader: writes, membership, logs.
+//! Answers calls of other managers: writes, membership and logs at the leader, and questions about the store anywhere.
 
 use super::Manager;
 use super::logs::LogRequest;
@@ -6,7 +6,6 @@ use crate::control::request::Request as Write;
 use crate::error::Error;
 use crate::proto::control_server::Control;
 use crate::proto::{Empty, Invitation, JoinRaftRequest, Payload};
-use crate::raft::Member;
 use crate::rpc::status::{self, status};
 use futures_util::{Stream, StreamExt};
 use gantry_model::node::NodeRole;
@@ -42,7 +41,17 @@ impl ControlService {
     /// As [`Self::admit`], but the caller must still be a manager. The certificate of a demoted manager
     /// remains valid for months.
     fn admit_manager<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let subject = self.admit(request)?;
+        self.admit(request)?;
+        self.admit_fellow(request)
+    }
+
+    /// The same, whether this manager leads or not.
+    fn admit_fellow<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let subject = status::manager(request)?;
+        if self.manager.store.read().cluster().is_none() {
+            let why = self.manager.store.trouble().unwrap_or_else(|| "it is catching up".into());
+            return Err(status(Error::unavailable(format!("it has no state: {why}"))));
+        }
         let role = self.manager.store.read().node(&subject.node_id).map(|node| node.spec.role);
         let member = self.manager.store.members().iter().any(|member| member.node_id == subject.node_id);
         if is_manager(role, member) {
@@ -83,10 +92,16 @@ impl Control for ControlService {
                 subject.node_id
             ))));
         }
+        let JoinRaftRequest { addr, incarnation, generation } = request.into_inner();
+        let store = &self.manager.store;
+        if generation != store.description().generation {
+            return Err(status(Error::precondition(format!(
+                "this manager has yet to take up the swarm's store ({}); a release without `gantry swarm store` can't",
+                store.description().url()
+            ))));
+        }
         let _membership = self.manager.membership().await;
-        let JoinRaftRequest { addr, incarnation } = request.into_inner();
-        let member = Member { addr, incarnation };
-        self.manager.store.add_member(subject.node_id, member).await.map_err(status)?;
+        store.add_member(subject.node_id, addr, incarnation).await.map_err(status)?;
         Ok(Response::new(Empty {}))
     }
 
@@ -110,6 +125,18 @@ impl Control for ControlService {
         });
         demoted.await.map_err(|e| status(e.into()))?;
         self.manager.store.remove_member(&subject.node_id).await.map_err(status)?;
+        Ok(Response::new(Empty {}))
+    }
+
+    async fn standing(&self, request: Request<Empty>) -> Result<Response<Payload>, Status> {
+        self.admit_fellow(&request)?;
+        Ok(Response::new(Payload { data: status::json(&self.manager.standing(), "the answer")? }))
+    }
+
+    async fn prepare(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
+        self.admit_fellow(&request)?;
+        let step = status::parse(&request.get_ref().data, "a step of a move")?;
+        self.manager.take_step(step).await.map_err(status)?;
         Ok(Response::new(Empty {}))
     }
 

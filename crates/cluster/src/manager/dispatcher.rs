@@ -12,8 +12,8 @@ use crate::proto::{
     Empty, HeartbeatReply, HeartbeatRequest, LogPart, Manager as KnownManager, Payload, SessionMessage,
     SessionRequest, StatusRequest,
 };
-use crate::raft::store::ProposeError;
 use crate::rpc::status::{self, status};
+use crate::store::ProposeError;
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
 use gantry_model::node::{Node, NodeDescription, NodeState, PathTrouble};
@@ -22,16 +22,14 @@ use gantry_planner::{Change, Object, Revision};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::sync::mpsc;
+use std::time::Duration;
+use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Messages that may wait for a slow agent.
 const BACKLOG: usize = 16;
-/// The sessions of a small cluster take one part in so many of a processor at most.
-const SHARE: u32 = 10;
 /// How often a change to a node is repeated if the node changed meanwhile.
 const TRIES: usize = 8;
 
@@ -79,6 +77,11 @@ impl Manager {
             .filter(|nanos| *nanos > 0)
             .map_or(Duration::from_secs(5), Duration::from_nanos);
         self.timing.agent_heartbeat.unwrap_or(by_spec)
+    }
+
+    /// Brings the desk to the present state, and wakes the sessions that this concerns.
+    pub fn announce(&self) {
+        self.desk.advance(&self.store.read(), |index, concerned| self.hub.announce(index, concerned));
     }
 
     /// Changes a node in the store. `change` returns false if there is nothing to do.
@@ -201,20 +204,24 @@ struct Follower {
     takes_changes: bool,
     sender: super::hub::SessionSender,
     end: CancellationToken,
+    /// Says that there may be news for the node.
+    news: Arc<Notify>,
 }
 
 impl Follower {
     /// Sends the node its assignment whenever it changes, until the session ends.
     async fn run(self) {
-        let Self { manager, node, session, sender, end, .. } = &self;
-        let (mut changes, mut settled) = (manager.store.watch(), manager.hub.settled());
+        let Self { manager, node, session, sender, end, news, .. } = &self;
+        let mut settled = manager.hub.settled();
         let mut told = Told::default();
         loop {
-            changes.borrow_and_update();
+            // One session at a time, and others run in between. Otherwise a change for all nodes would put seconds of work
+            // before the next heartbeat and the next message of the store. News that come meanwhile are sent together.
+            let turn = manager.turn.lock().await;
             let reached = *settled.borrow_and_update();
-            let begun = Instant::now();
             let Some(message) = self.news(&mut told, reached) else { break };
-            let next = begun + self.rest(begun.elapsed());
+            tokio::task::yield_now().await;
+            drop(turn);
             if let Some(message) = message {
                 let delivered = tokio::select! {
                     delivered = sender.send(Ok(message)) => delivered.is_ok(),
@@ -225,29 +232,19 @@ impl Follower {
                 }
             }
             tokio::select! {
-                changed = changes.changed() => if changed.is_err() { break },
-                changed = settled.changed(), if !told.stops.is_empty() => if changed.is_err() { break },
+                () = news.notified() => {}
+                () = wait_for_index(&mut settled, told.stops.first()) => {}
                 () = end.cancelled() => break,
                 () = sender.closed() => break,
-            }
-            if next > Instant::now() {
-                tokio::time::sleep_until(next.into()).await;
             }
         }
         manager.hub.close(node, session);
     }
 
-    /// The time between two looks for news, if one takes so long. A task on a quiet cluster starts at once. With many nodes or
-    /// tasks, changes are gathered into one message.
-    fn rest(&self, look: Duration) -> Duration {
-        let nodes = u32::try_from(self.manager.store.read().nodes().len()).unwrap_or(u32::MAX);
-        (look * SHARE).saturating_mul(nodes).min(self.manager.timing.debounce)
-    }
-
-    /// What the node does not know yet. The outer `None` means that the node no longer exists.
+    /// What the node does not know yet. The outer `None` means that the node no longer exists, or that the term is over.
     fn news(&self, told: &mut Told, settled: u64) -> Option<Option<SessionMessage>> {
         let manager = &self.manager;
-        let state = manager.store.read();
+        let (state, orders) = manager.desk.orders(&self.node, told.revision.as_ref())?;
         let object = state.node(&self.node)?;
         let mut message = SessionMessage {
             session_id: self.session.clone(),
@@ -256,7 +253,7 @@ impl Follower {
             ..SessionMessage::default()
         };
         let mut news = false;
-        if let Some((revision, new)) = manager.desk.orders(&state, &self.node, told.revision.as_ref()) {
+        if let Some((revision, new)) = orders {
             told.revision = Some(revision);
             news = told.take_orders(&mut message, new, self.takes_changes);
         }
@@ -268,6 +265,14 @@ impl Follower {
         news |= told.take_surroundings(&mut message, managers, object.spec.role.as_str());
         news |= told.take_settled(&mut message, settled);
         Some(news.then_some(message))
+    }
+}
+
+/// Waits until all nodes have reached an index; for ever if there is none.
+async fn wait_for_index(settled: &mut watch::Receiver<u64>, index: Option<&u64>) {
+    match index {
+        Some(index) => drop(settled.wait_for(|settled| settled >= index).await),
+        None => std::future::pending().await,
     }
 }
 
@@ -289,10 +294,13 @@ impl Dispatcher for DispatcherService {
         let session = TaskId::from_random(session).to_string();
         let (sender, stream) = mpsc::channel(BACKLOG);
         let end = self.manager.stopped().child_token();
-        self.manager.hub.open(subject.node_id.clone(), session.clone(), sender.clone(), end.clone());
+        // The first message must not be older than what was just confirmed.
+        self.manager.announce();
+        let news =
+            self.manager.hub.open(subject.node_id.clone(), session.clone(), sender.clone(), end.clone());
         tracing::debug!(node = %subject.node_id, "an agent opened a session");
         let (manager, takes_changes) = (self.manager.clone(), request.get_ref().takes_changes);
-        let follower = Follower { manager, node: subject.node_id, session, takes_changes, sender, end };
+        let follower = Follower { manager, node: subject.node_id, session, takes_changes, sender, end, news };
         self.manager.tasks.spawn(follower.run());
         Ok(Response::new(ReceiverStream::new(stream)))
     }

@@ -5,11 +5,12 @@ use crate::executor::LogMessage;
 use crate::proto::SessionMessage;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::load::ServiceLoad;
+use gantry_planner::Concerned;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -41,7 +42,9 @@ struct Inner {
     leads_from: Option<u64>,
     /// The last report of each node about the requests for services.
     loads: BTreeMap<NodeId, (Timestamp, Vec<ServiceLoad>)>,
-    /// The progress of each node with a session, the slowest node first.
+    /// Index of the last state whose news were announced to the sessions.
+    announced: u64,
+    /// The progress of each node that is behind that, the slowest node first.
     progress: BTreeSet<(u64, NodeId)>,
 }
 
@@ -52,21 +55,25 @@ struct Session {
     /// Nodes from which this one hears nothing, according to its last heartbeat.
     silent: BTreeSet<NodeId>,
     progress: Progress,
+    /// Wakes the task that serves the session.
+    news: Arc<Notify>,
 }
 
 /// How far a node's networks match the store.
 #[derive(Debug, Default)]
 struct Progress {
-    /// Index of the last state that was checked for news for this node.
-    looked: u64,
-    /// Messages that the node has not applied yet: their index, and the index that was checked before.
+    /// Index of the last state that may have news for this node.
+    concerned: u64,
+    /// While that has not been checked, the index up to which the node was told everything.
+    told: Option<u64>,
+    /// Messages that the node has not applied yet: their index, and the index up to which it was told everything before.
     open: VecDeque<(u64, u64)>,
 }
 
 impl Progress {
-    /// The node's networks match the store up to this index.
-    fn settled(&self) -> u64 {
-        self.open.front().map_or(self.looked, |(_, before)| *before)
+    /// The node's networks match the store up to this index; `None`: up to the announced one.
+    fn settled(&self) -> Option<u64> {
+        self.open.front().map(|(_, before)| *before).or(self.told)
     }
 }
 
@@ -76,10 +83,29 @@ struct Reader {
 }
 
 impl Inner {
-    fn forget_progress(&mut self, node: &NodeId) {
-        if let Some(settled) = self.sessions.get(node).map(|session| session.progress.settled()) {
-            self.progress.remove(&(settled, node.clone()));
+    /// Ends a node's session.
+    fn end(&mut self, node: &NodeId) {
+        self.advance(node, |progress| *progress = Progress::default());
+        if let Some(session) = self.sessions.remove(node) {
+            session.end.cancel();
         }
+    }
+
+    fn advance(&mut self, node: &NodeId, change: impl FnOnce(&mut Progress)) {
+        let Some(session) = self.sessions.get_mut(node) else { return };
+        let before = session.progress.settled();
+        change(&mut session.progress);
+        let now = session.progress.settled();
+        if before != now {
+            if let Some(before) = before {
+                self.progress.remove(&(before, node.clone()));
+            }
+            self.progress.extend(now.map(|now| (now, node.clone())));
+        }
+    }
+
+    fn has_session(&self, node: &NodeId, id: &str) -> bool {
+        self.sessions.get(node).is_some_and(|session| session.id == id)
     }
 }
 
@@ -88,15 +114,41 @@ impl Hub {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a session. An older session of the same node ends.
-    pub fn open(&self, node: NodeId, id: String, sender: SessionSender, end: CancellationToken) {
-        let session = Session { id, sender, end, silent: BTreeSet::new(), progress: Progress::default() };
+    /// Adds a session. An older session of the same node ends. Returns what says that there may be news for the node.
+    pub fn open(
+        &self,
+        node: NodeId,
+        id: String,
+        sender: SessionSender,
+        end: CancellationToken,
+    ) -> Arc<Notify> {
+        let (news, silent, progress) = (Arc::<Notify>::default(), BTreeSet::new(), Progress::default());
         let mut inner = self.lock();
+        inner.end(&node);
         inner.heard.insert(node.clone(), Instant::now());
-        inner.forget_progress(&node);
-        inner.progress.insert((0, node.clone()));
-        if let Some(old) = inner.sessions.insert(node, session) {
-            old.end.cancel();
+        inner
+            .sessions
+            .insert(node.clone(), Session { id, sender, end, silent, progress, news: Arc::clone(&news) });
+        inner.advance(&node, |progress| progress.told = Some(0));
+        self.publish(&inner);
+        news
+    }
+
+    /// Wakes the sessions of the nodes for which the state at this index may have news. The others count as told.
+    pub fn announce(&self, index: u64, concerned: Concerned) {
+        let mut inner = self.lock();
+        let before = std::mem::replace(&mut inner.announced, index);
+        let nodes = match concerned {
+            Concerned::All => inner.sessions.keys().cloned().collect(),
+            Concerned::Nodes(nodes) => nodes,
+        };
+        for node in &nodes {
+            inner.advance(node, |progress| {
+                (progress.concerned, progress.told) = (index, progress.told.or(Some(before)))
+            });
+            if let Some(session) = inner.sessions.get(node) {
+                session.news.notify_one();
+            }
         }
         self.publish(&inner);
     }
@@ -106,9 +158,9 @@ impl Hub {
     pub fn looked(&self, node: &NodeId, id: &str, index: u64, news: bool) {
         self.advance(node, id, |progress| {
             if news {
-                progress.open.push_back((index, progress.looked));
+                progress.open.push_back((index, progress.told.unwrap_or(index)));
             }
-            progress.looked = index;
+            progress.told = (progress.concerned > index).then_some(index);
         });
     }
 
@@ -123,19 +175,14 @@ impl Hub {
 
     fn advance(&self, node: &NodeId, id: &str, change: impl FnOnce(&mut Progress)) {
         let mut inner = self.lock();
-        let Some(session) = inner.sessions.get_mut(node).filter(|session| session.id == id) else { return };
-        let before = session.progress.settled();
-        change(&mut session.progress);
-        let now = session.progress.settled();
-        if before != now {
-            inner.progress.remove(&(before, node.clone()));
-            inner.progress.insert((now, node.clone()));
+        if inner.has_session(node, id) {
+            inner.advance(node, change);
             self.publish(&inner);
         }
     }
 
     fn publish(&self, inner: &Inner) {
-        let all = inner.progress.first().map_or(0, |(index, _)| *index);
+        let all = inner.progress.first().map_or(inner.announced, |(index, _)| *index);
         self.settled.send_if_modified(|settled| std::mem::replace(settled, all) != all);
     }
 
@@ -147,11 +194,8 @@ impl Hub {
     /// Ends a session, if the node has no newer one.
     pub fn close(&self, node: &NodeId, id: &str) {
         let mut inner = self.lock();
-        if inner.sessions.get(node).is_some_and(|session| session.id == id)
-            && let Some(session) = inner.sessions.remove(node)
-        {
-            session.end.cancel();
-            inner.progress.remove(&(session.progress.settled(), node.clone()));
+        if inner.has_session(node, id) {
+            inner.end(node);
             self.publish(&inner);
         }
     }
@@ -160,11 +204,8 @@ impl Hub {
     pub fn dismiss(&self, node: &NodeId) {
         let mut inner = self.lock();
         inner.heard.remove(node);
-        if let Some(session) = inner.sessions.remove(node) {
-            session.end.cancel();
-            inner.progress.remove(&(session.progress.settled(), node.clone()));
-            self.publish(&inner);
-        }
+        inner.end(node);
+        self.publish(&inner);
     }
 
     /// Ends all sessions, because this manager no longer leads.
@@ -202,7 +243,7 @@ impl Hub {
     /// Records a heartbeat. Returns false if the session is not known here.
     pub fn heard(&self, node: &NodeId, id: &str) -> bool {
         let mut inner = self.lock();
-        let known = inner.sessions.get(node).is_some_and(|session| session.id == id);
+        let known = inner.has_session(node, id);
         if known {
             inner.leased.insert(node.clone(), Instant::now());
             inner.heard.insert(node.clone(), Instant::now());
@@ -243,6 +284,11 @@ impl Hub {
     pub fn has_loads(&self, node: &NodeId, span: Duration) -> bool {
         let at = self.lock().loads.get(node).map(|(at, _)| *at);
         at.is_some_and(|at| Timestamp::now().duration_since(at).unsigned_abs() < span)
+    }
+
+    /// The nodes from which this one hears nothing; `None` if it has no session.
+    pub fn silent_at(&self, node: &NodeId) -> Option<BTreeSet<NodeId>> {
+        self.lock().sessions.get(node).map(|session| session.silent.clone())
     }
 
     /// By node: the nodes from which it hears nothing.
@@ -318,16 +364,24 @@ mod tests {
             hub.open(node(name), "s".into(), mpsc::channel(1).0, CancellationToken::new());
         }
         let settled = hub.settled();
+        let only = |name| Concerned::Nodes(BTreeSet::from([node(name)]));
+        hub.announce(5, Concerned::All);
         hub.looked(&node("n1"), "s", 5, true);
-        hub.looked(&node("n2"), "s", 7, false);
+        hub.looked(&node("n2"), "s", 5, false);
         assert_eq!(*settled.borrow(), 0, "the first node has not done anything yet");
-        hub.looked(&node("n1"), "s", 8, true);
+        hub.announce(7, only("n1"));
+        hub.announce(8, only("n1"));
+        hub.looked(&node("n1"), "s", 7, true);
         hub.applied(&node("n1"), "s", 5);
         assert_eq!(*settled.borrow(), 5);
-        hub.applied(&node("n1"), "s", 8);
-        assert_eq!(*settled.borrow(), 7, "the second node was not looked at since");
+        hub.applied(&node("n1"), "s", 7);
+        assert_eq!(*settled.borrow(), 7, "what came after its last look may concern it");
+        hub.looked(&node("n1"), "s", 8, false);
+        assert_eq!(*settled.borrow(), 8, "the second node was not concerned, so nobody has to look at it");
+        hub.announce(9, only("n2"));
+        assert_eq!(*settled.borrow(), 8);
         hub.looked(&node("n2"), "s", 9, true);
         hub.close(&node("n2"), "s");
-        assert_eq!(*settled.borrow(), 8, "who is not there is not waited for");
+        assert_eq!(*settled.borrow(), 9, "who is not there is not waited for");
     }
 }

@@ -2,10 +2,12 @@
 //! still valid.
 
 use super::Manager;
+use crate::error::Error;
 use crate::proto::Payload;
 use crate::proto::raft_server::Raft;
 use crate::raft::machine::Snapshot;
-use crate::raft::network::SnapshotHead;
+use crate::raft::network::{GENERATION, SnapshotHead};
+use crate::raft::store::Embedded;
 use crate::rpc::status;
 use bytes::BytesMut;
 use openraft::raft::AppendEntriesResponse;
@@ -29,69 +31,71 @@ impl RaftService {
     /// The caller must be a manager according to its certificate, and must not have been removed from the
     /// cluster. Whether it *still* is a manager cannot be checked here: this node's state may lag behind, and
     /// it would refuse the leader that could update it.
-    fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
+    fn admit<T>(&self, request: &Request<T>) -> Result<&Embedded, Status> {
         let subject = status::manager(request)?;
         if self.manager.is_revoked(&subject.node_id) {
             let text = format!("Permission denied: node {} was removed from this swarm", subject.node_id);
-            return Err(status::status(crate::error::Error::denied(text)));
+            return Err(status::status(Error::denied(text)));
         }
-        Ok(())
+        // The logs of two generations have nothing in common, whatever their terms say.
+        let generation = request.metadata().get(GENERATION).and_then(|text| text.to_str().ok()?.parse().ok());
+        let store = &self.manager.store;
+        let embedded = store.embedded().filter(|_| generation.unwrap_or(0) == store.description().generation);
+        embedded.ok_or_else(|| {
+            status::status(Error::unavailable("this manager has another store than the caller"))
+        })
     }
-}
 
-impl RaftService {
-    /// Refuses calls that only a member with its complete log may answer.
-    fn may_vote(&self) -> Result<(), Status> {
-        if self.manager.store.novice().is_waiting() {
+    /// The same for calls that only a member with its complete log may answer.
+    fn admit_to_vote<T>(&self, request: &Request<T>) -> Result<&Embedded, Status> {
+        let store = self.admit(request)?;
+        if store.novice().is_waiting() {
             let text = "this manager has not read yet that it was added, and does not vote";
-            return Err(status::status(crate::error::Error::unavailable(text)));
+            return Err(status::status(Error::unavailable(text)));
         }
-        Ok(())
+        Ok(store)
     }
 }
 
 fn answer<T: Serialize, E: std::error::Error + 'static>(
     result: Result<T, E>,
 ) -> Result<Response<Payload>, Status> {
-    let value = result.map_err(|e| status::status(crate::error::Error::trouble("Raft", &e)))?;
+    let value = result.map_err(|e| status::status(Error::trouble("Raft", &e)))?;
     Ok(Response::new(Payload { data: status::json(&value, "Raft's answer")? }))
 }
 
 #[tonic::async_trait]
 impl Raft for RaftService {
     async fn append(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        self.admit(&request)?;
+        let store = self.admit(&request)?;
         let rpc = status::parse(&request.get_ref().data, "Raft's entries")?;
-        let appended = self.manager.store.raft().append_entries(rpc).await;
+        let appended = store.raft().append_entries(rpc).await;
         if appended.as_ref().is_ok_and(|reply| !matches!(reply, AppendEntriesResponse::HigherVote(_))) {
-            self.manager.store.heard_leader();
+            store.heard_leader();
         }
         answer(appended)
     }
 
     async fn vote(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        self.admit(&request)?;
-        self.may_vote()?;
+        let store = self.admit_to_vote(&request)?;
         let rpc = status::parse(&request.get_ref().data, "Raft's request for a vote")?;
-        answer(self.manager.store.raft().vote(rpc).await)
+        answer(store.raft().vote(rpc).await)
     }
 
     async fn pre_vote(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        self.admit(&request)?;
-        self.may_vote()?;
+        let store = self.admit_to_vote(&request)?;
         let rpc = status::parse(&request.get_ref().data, "Raft's request for a pre-vote")?;
-        answer(self.manager.store.raft().pre_vote(rpc).await)
+        answer(store.raft().pre_vote(rpc).await)
     }
 
     async fn transfer_leader(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        self.admit(&request)?;
-        self.may_vote()?;
+        let store = self.admit_to_vote(&request)?;
         let rpc = status::parse(&request.get_ref().data, "Raft's transfer of leadership")?;
-        answer(self.manager.store.raft().handle_transfer_leader(rpc).await)
+        answer(store.raft().handle_transfer_leader(rpc).await)
     }
 
     async fn snapshot(&self, request: Request<Streaming<Payload>>) -> Result<Response<Payload>, Status> {
-        self.admit(&request)?;
+        let store = self.admit(&request)?;
         let mut parts = request.into_inner();
         let head =
             parts.message().await?.ok_or_else(|| Status::invalid_argument("a snapshot without a head"))?;
@@ -104,9 +108,9 @@ impl Raft for RaftService {
             body.extend_from_slice(&part.data);
         }
         let snapshot = Snapshot { meta: head.meta, snapshot: body.freeze() };
-        let installed = self.manager.store.raft().install_full_snapshot(head.vote, snapshot).await;
+        let installed = store.raft().install_full_snapshot(head.vote, snapshot).await;
         if installed.is_ok() {
-            self.manager.store.heard_leader();
+            store.heard_leader();
         }
         answer(installed)
     }

@@ -13,8 +13,6 @@ use crate::raft::log::Log;
 use crate::raft::machine::Disk;
 use gantry_model::service::ServiceMode;
 use gantry_model::task::TaskState;
-use openraft::EntryPayload;
-use openraft::entry::RaftEntry;
 use std::fs;
 use std::path::Path;
 use tempfile::TempDir;
@@ -49,13 +47,10 @@ fn the_files_of_0_1_are_read() {
     assert_eq!(identity.subject.node_id, settings.node_id);
 
     let (meta, mut state) =
-        Disk::new(&layout.raft(), vault.clone()).read().expect("a snapshot").expect("one");
-    let log = Log::open(&layout.raft().join("log.redb"), vault.clone()).expect("a log");
-    for entry in log.entries().into_iter().filter(|entry| Some(entry.log_id()) > meta.last_log_id) {
-        if let EntryPayload::Normal(command) = &entry.payload {
-            state.apply(entry.log_id().index(), command.at, &command.changes).expect("applied");
-        }
-    }
+        Disk::new(&layout.0.join("raft"), vault.clone()).read().expect("a snapshot").expect("one");
+    let log = Log::open(&layout.0.join("raft").join("log.redb"), vault.clone()).expect("a log");
+    assert!(log.entries().last() >= meta.last_log_id);
+    log.entries().apply_to(&mut state);
     let web = state.service_named("web").expect("the service");
     assert_eq!(web.spec.mode, ServiceMode::Replicated { replicas: 2 });
     assert!(state.tasks_of_service(&web.id).all(|task| task.status.state == TaskState::Running));
@@ -73,12 +68,12 @@ fn files_of_a_newer_program_are_refused_by_name() {
     fs::write(layout.settings(), newer).expect("written");
     fs::write(layout.agent().join("agent.json"), newer).expect("written");
     let packed = zstd::encode_all(newer.as_slice(), 0).expect("packed");
-    fs::write(layout.raft().join("snapshot.json.zst"), packed).expect("written");
+    fs::write(layout.0.join("raft").join("snapshot.json.zst"), packed).expect("written");
     fs::write(layout.certificates().join("data-key.json"), newer).expect("written");
     for (refusal, known) in [
         layout.load().expect_err("refused").to_string(),
         disk::load(&layout.agent(), &vault).expect_err("refused").to_string(),
-        Disk::new(&layout.raft(), vault).read().expect_err("refused").to_string(),
+        Disk::new(&layout.0.join("raft"), vault).read().expect_err("refused").to_string(),
         Vault::open(&layout.certificates(), None).expect_err("refused").to_string(),
     ]
     .into_iter()

@@ -1,6 +1,6 @@
 //! Makes the node's role and certificate match its specification, and keeps the known managers on disk.
 
-use super::{Node, start_manager};
+use super::{Node, start_manager, succession};
 use crate::error::{Error, Result};
 use crate::identity::ca;
 use crate::identity::files::NodeIdentity;
@@ -9,8 +9,11 @@ use crate::identity::vault::UnlockKey;
 use crate::manager::Manager;
 use crate::proto::RenewRequest;
 use crate::proto::identity_client::IdentityClient;
+use crate::store::blocking;
+use crate::store::shelf::{self, Description};
 use gantry_model::node::NodeRole;
 use std::time::{Duration, SystemTime};
+use tokio::sync::watch;
 
 /// How often to look.
 const TICK: Duration = Duration::from_millis(250);
@@ -21,13 +24,22 @@ const RETRY: Duration = Duration::from_secs(1);
 const REVIVE: Duration = Duration::from_secs(5);
 
 pub async fn run(node: Node) {
+    let (found, successors) = watch::channel(Description::default());
+    let search = node.shared.stop.run_until_cancelled(succession::search(&node, found));
+    tokio::join!(search, supervise(node.clone(), successors));
+}
+
+async fn supervise(node: Node, mut successors: watch::Receiver<Description>) {
     let mut wanted = node.agent().wanted_role();
     let mut renewal = next_renewal(&node);
     let stop = node.shared.stop.clone();
     loop {
         let role = *wanted.borrow_and_update();
+        let successor = successors.borrow_and_update().clone();
+        // This is not interrupted, so that the node is never left with half a manager.
+        let followed = follow(&node, successor).await;
         let step = tokio::select! {
-            step = step(&node, role, &mut renewal) => step,
+            step = step(&node, role, &mut renewal) => followed.and(step),
             () = stop.cancelled() => return,
         };
         let pause = match step {
@@ -40,9 +52,20 @@ pub async fn run(node: Node) {
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             changed = wanted.changed() => if changed.is_err() { return },
+            changed = successors.changed() => if changed.is_err() { return },
             () = stop.cancelled() => return,
         }
     }
+}
+
+/// Starts the manager again with another store, if that is of a later generation than its own.
+async fn follow(node: &Node, successor: Description) -> Result<()> {
+    let is_behind = |manager: &Manager| manager.store.description().generation < successor.generation;
+    let Some(manager) = node.manager().filter(is_behind) else { return Ok(()) };
+    let (shelf, news) = (manager.shelf.clone(), format!("this manager's store is {} now", successor.url()));
+    blocking(move || shelf.switch(&successor)).await?;
+    manager.shutdown().await;
+    begin_manager(node, &news).await
 }
 
 fn next_renewal(node: &Node) -> SystemTime {
@@ -56,6 +79,12 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
     {
         return revive(node, &manager, &why).await;
     }
+    // etcd does not know that this node was removed, and would go on telling it all secrets.
+    if let Some(manager) = node.manager().filter(|manager| manager.is_revoked(manager.store.id())) {
+        node.set_manager(None);
+        manager.shutdown().await;
+        return wipe_stores(node).await;
+    }
     lock(node).await?;
     let role = node.shared.credentials.current().identity.subject.role;
     let changes = wanted.is_some_and(|wanted| wanted != role);
@@ -67,14 +96,14 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
     match (role, node.manager()) {
         (NodeRole::Manager, None) => {
             // An existing log is from an earlier time as manager, and belongs to a member that was removed.
-            wipe_raft(node).await?;
+            wipe_stores(node).await?;
             begin_manager(node, "this node becomes a manager").await?;
         }
         (NodeRole::Worker, Some(manager)) => {
             tracing::info!(node = %manager.store.id(), "this node is no manager any more");
             node.set_manager(None);
             manager.shutdown().await;
-            wipe_raft(node).await?;
+            wipe_stores(node).await?;
         }
         _ => {}
     }
@@ -84,7 +113,7 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
     let listed = node.shared.calls.managers().iter().any(|manager| manager.node_id == settings.node_id);
     // A manager without a log may still be in the list from an earlier time.
     if let Some(manager) = node.manager()
-        && (!listed || manager.store.novice().is_waiting())
+        && (!listed || manager.store.embedded().is_some_and(|raft| raft.novice().is_waiting()))
         && wanted != Some(NodeRole::Worker)
     {
         node.join_raft(&manager).await?;
@@ -118,7 +147,12 @@ async fn lock(node: &Node) -> Result<()> {
     save_identity(node, node.shared.credentials.current().identity.clone(), act).await?;
     node.agent().save().await?;
     if let Some(manager) = manager {
-        manager.store.compact().await;
+        if let Some(raft) = manager.store.embedded() {
+            raft.compact().await;
+        }
+        if manager.store.description().generation > 0 {
+            blocking(move || manager.shelf.switch(manager.store.description())).await?;
+        }
     }
     Ok(())
 }
@@ -153,11 +187,9 @@ async fn begin_manager(node: &Node, news: &str) -> Result<()> {
     Ok(())
 }
 
-async fn wipe_raft(node: &Node) -> Result<()> {
+async fn wipe_stores(node: &Node) -> Result<()> {
     let layout = node.shared.layout.clone();
-    tokio::task::spawn_blocking(move || layout.wipe_raft())
-        .await
-        .map_err(|e| Error::trouble("forget Raft", &e))?
+    blocking(move || shelf::wipe(&layout.0)).await
 }
 
 /// Gets a new key and certificate. The leader decides the role in it.

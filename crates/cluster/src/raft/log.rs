@@ -5,9 +5,10 @@ use super::{EntryOf, LogIdOf, Types, VoteOf};
 use crate::error::{Error, Result};
 use crate::format::Head;
 use crate::identity::vault::Vault;
+use gantry_planner::State;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
-use openraft::{LogState, OptionalSend, RaftLogReader};
+use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -39,6 +40,9 @@ type LogId = LogIdOf<Types>;
 
 /// The name under which the vault seals an entry.
 const ENTRY: &str = "an entry of the Raft log";
+
+/// Entries are added to a call to another manager until it has so many bytes.
+const ONE_CALL: usize = 1 << 20;
 
 /// A file that is larger than this is compacted when it is opened, if it contains less.
 const SPACIOUS: u64 = 32 << 20;
@@ -137,9 +141,9 @@ impl Log {
         shared.entries.is_empty() && shared.vote.is_none() && shared.purged.is_none()
     }
 
-    /// All entries of the log, for recovery.
-    pub fn entries(&self) -> Vec<Entry> {
-        self.lock().entries.values().map(|kept| kept.entry.clone()).collect()
+    /// Reads the entries without keeping the file open.
+    pub fn entries(&self) -> Entries {
+        Entries(Arc::clone(&self.shared))
     }
 
     /// Follows the size of the entries in bytes.
@@ -176,6 +180,27 @@ impl Log {
         let (answer, answered) = oneshot::channel();
         self.send(write(answer))?;
         answered.await.map_err(|_| io::Error::other("the Raft log is closed"))?
+    }
+}
+
+/// The entries of a log, committed or not, for recovery.
+pub struct Entries(Arc<Mutex<Shared>>);
+
+impl Entries {
+    /// The id of the last one.
+    pub fn last(&self) -> Option<LogId> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).last()
+    }
+
+    /// Applies those that follow a state.
+    pub fn apply_to(&self, state: &mut State) {
+        let shared = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        for (index, kept) in shared.entries.range(state.index() + 1..) {
+            if let EntryPayload::Normal(command) = &kept.entry.payload {
+                // A refused batch had no effect on the other managers either.
+                drop(command.apply(state, *index));
+            }
+        }
     }
 }
 
@@ -355,6 +380,17 @@ impl RaftLogReader<Types> for Log {
         Ok(self.lock().entries.range(bounds).map(|(_, kept)| kept.entry.clone()).collect())
     }
 
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+        let (shared, mut bytes) = (self.lock(), 0);
+        let entries = shared.entries.range(start..end).map(|(_, kept)| kept);
+        let fitting = entries.take_while(|kept| {
+            let has_room = bytes < ONE_CALL;
+            bytes += kept.bytes;
+            has_room
+        });
+        Ok(fitting.map(|kept| kept.entry.clone()).collect())
+    }
+
     async fn read_vote(&mut self) -> Result<Option<VoteOf<Types>>, io::Error> {
         Ok(self.lock().vote.clone())
     }
@@ -448,7 +484,7 @@ mod tests {
         let at = jiff::Timestamp::UNIX_EPOCH;
         Entry {
             log_id: id(term, index),
-            payload: EntryPayload::Normal(Command { at, changes: Arc::new(Vec::new()) }),
+            payload: EntryPayload::Normal(Command { after: None, at, changes: Arc::new(Vec::new()) }),
         }
     }
 

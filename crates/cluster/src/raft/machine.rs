@@ -149,7 +149,7 @@ impl Machine {
             EntryPayload::Blank => {}
             EntryPayload::Normal(command) => {
                 let mut state = State::clone(&self.state());
-                match state.apply(id.index(), command.at, &command.changes) {
+                match command.apply(&mut state, id.index()) {
                     Ok(()) => self.publish(state),
                     Err(refused) => applied.refused = Some(refused),
                 }

@@ -27,8 +27,12 @@ use tokio::time::error::Elapsed;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
+/// The header with the generation of the caller's store. Older releases send none, and know only generation 0.
+pub const GENERATION: &str = "gantry-generation";
 /// Bytes of a snapshot in one message.
 const PART: usize = 1 << 20;
+/// openraft gives each call one heartbeat's time. A large entry would then be sent again for ever, so its size counts, too.
+const PER_BYTE: Duration = Duration::from_micros(1);
 /// Pause before another call to a node that did not answer.
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -37,6 +41,7 @@ const RETRY: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct Network {
     dialer: Dialer,
+    generation: u64,
     links: Arc<Mutex<Links>>,
 }
 
@@ -51,8 +56,8 @@ enum Purpose {
 
 impl Network {
     /// A network that uses this node's certificate.
-    pub fn new(dialer: Dialer) -> Self {
-        Self { dialer, links: Arc::default() }
+    pub fn new(dialer: Dialer, generation: u64) -> Self {
+        Self { dialer, generation, links: Arc::default() }
     }
 
     fn peer(&self, target: NodeId, node: &Member, purpose: Purpose) -> Peer {
@@ -60,11 +65,11 @@ impl Network {
         links.retain(|_, link| link.strong_count() > 0);
         let key = (target.clone(), node.addr.clone(), purpose);
         if let Some(link) = links.get(&key).and_then(Weak::upgrade) {
-            return Peer { link };
+            return Peer { link, generation: self.generation };
         }
         let link = Link::open(self.dialer.clone(), node.addr.clone(), Callee::Node(target));
         links.insert(key, Arc::downgrade(&link));
-        Peer { link }
+        Peer { link, generation: self.generation }
     }
 }
 
@@ -83,6 +88,7 @@ impl RaftNetworkFactory<Types> for Network {
 /// One other manager.
 pub struct Peer {
     link: Arc<Link>,
+    generation: u64,
 }
 
 /// The message before the bytes of a snapshot.
@@ -127,8 +133,9 @@ impl Peer {
     }
 }
 
-fn request(data: Vec<u8>, limit: Duration) -> Request<Payload> {
-    let mut request = Request::new(Payload { data });
+fn request<T>(message: T, generation: u64, limit: Duration) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert(GENERATION, generation.into());
     request.set_timeout(limit);
     request
 }
@@ -150,8 +157,10 @@ macro_rules! call {
     ($self:ident, $method:ident, $message:expr, $option:expr) => {{
         let begun = Instant::now();
         let mut client = $self.client($option.hard_ttl()).await?;
-        let limit = $option.hard_ttl().saturating_sub(begun.elapsed());
-        let call = client.$method(request(encode(&$message)?, limit));
+        let left = $option.hard_ttl().saturating_sub(begun.elapsed());
+        let data = encode(&$message)?;
+        let limit = left + PER_BYTE * u32::try_from(data.len()).unwrap_or(u32::MAX);
+        let call = client.$method(request(Payload { data }, $self.generation, limit));
         // The header tells the other node about the limit. The local timer also works if that node is gone.
         let reply = $self.note(tokio::time::timeout(limit, call).await)?;
         decode(reply.get_ref())
@@ -200,7 +209,8 @@ impl RaftNetworkV2<Types> for Peer {
             .map(move |from| body.slice(from..body.len().min(from + PART)).to_vec());
         let stream =
             futures_util::stream::iter(std::iter::once(head).chain(parts).map(|data| Payload { data }));
-        let call = tokio::time::timeout(option.hard_ttl(), client.snapshot(stream));
+        let request = request(stream, self.generation, option.hard_ttl());
+        let call = tokio::time::timeout(option.hard_ttl(), client.snapshot(request));
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = call => Ok(decode(self.note(sent)?.get_ref())?),

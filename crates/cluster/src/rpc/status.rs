@@ -25,12 +25,8 @@ pub fn status(error: Error) -> Status {
     refusal(error, None)
 }
 
-/// Says that the caller should ask the leader, if this node knows one.
-pub fn redirect(leader: Option<RemoteManager>) -> Status {
-    refusal(Error::no_leader(), leader)
-}
-
-fn refusal(error: Error, leader: Option<RemoteManager>) -> Status {
+/// The same, with the leader that the caller should ask, if this node knows one.
+pub fn refusal(error: Error, leader: Option<RemoteManager>) -> Status {
     let code = match error.kind {
         ErrorKind::NotFound => Code::NotFound,
         ErrorKind::InvalidArgument => Code::InvalidArgument,
@@ -57,6 +53,9 @@ pub fn error_of(status: &Status) -> (Error, Option<RemoteManager>) {
     let error = match status.code() {
         Code::PermissionDenied | Code::Unauthenticated => Error::denied(status.message()),
         Code::InvalidArgument | Code::OutOfRange => Error::invalid(status.message()),
+        Code::Unimplemented if status.message().is_empty() => {
+            Error::unsupported("its release of Gantry is too old for this")
+        }
         Code::Unimplemented => Error::unsupported(status.message()),
         _ => Error::unavailable(cause_of(status)),
     };

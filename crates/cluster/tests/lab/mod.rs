@@ -3,13 +3,18 @@
 
 #![allow(dead_code)]
 
+#[path = "../../../../acceptance/src/etcd.rs"]
+pub mod etcd;
+
+use etcd::Etcd;
 use futures_util::StreamExt;
 use gantry_cluster::{
     Adopted, Cluster, ClusterConfig, Error, Executor, ImageSource, InitRequest, JoinRequest, LogChunk,
-    LogOptions, LogSource, LogStream, TaskContext, TaskController, TaskError, TaskExit, Timing, async_trait,
+    LogOptions, LogSource, LogStream, StoreSpec, TaskContext, TaskController, TaskError, TaskExit, Timing,
+    async_trait,
 };
 use gantry_model::id::{NodeId, TaskId};
-use gantry_model::node::{NodeDescription, NodePlatform, NodeResources, PathTrouble};
+use gantry_model::node::{NodeDescription, NodePlatform, NodeResources, NodeRole, PathTrouble};
 use gantry_model::overlay::OverlayState;
 use gantry_model::service::{ContainerSpec, ServiceMode, ServiceSpec, TaskSpec};
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
@@ -17,8 +22,8 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::TcpListener;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -220,7 +225,29 @@ impl TaskController for PretendController {
     }
 }
 
-static NEXT: AtomicU8 = AtomicU8::new(1);
+/// An address that nobody else has, so that no outgoing connection takes a port while its server restarts.
+fn own_ip() -> String {
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let (pid, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+    format!("127.{}.{}.{}", 100 + (pid >> 8) % 50 * 2 + u32::from(number / 250), pid & 255, 1 + number % 250)
+}
+
+/// Waits for a program, while the nodes go on.
+pub fn wait_for<T>(work: impl FnOnce() -> T) -> T {
+    tokio::task::block_in_place(work)
+}
+
+/// A new etcd with these flags.
+pub fn new_etcd(flags: &[&str]) -> Arc<Etcd> {
+    Arc::new(wait_for(|| Etcd::start(&own_ip(), flags)))
+}
+
+/// An etcd as a store.
+pub fn spec_of(etcd: &Etcd) -> StoreSpec {
+    let [ca_cert, cert, key] = ["ca.pem", "gantry.pem", "gantry.key"]
+        .map(|name| std::fs::read_to_string(etcd.file(name)).expect("PEM"));
+    StoreSpec { url: etcd.url(), ca_cert, cert, key, ..StoreSpec::default() }
+}
 
 /// One node. Its folder, address and containers stay when the daemon stops.
 pub struct Machine {
@@ -230,6 +257,8 @@ pub struct Machine {
     pub timing: Timing,
     pub containers: Arc<Containers>,
     pub cluster: Cluster,
+    /// The etcd of the cluster that this node has made.
+    pub etcd: OnceLock<Arc<Etcd>>,
 }
 
 /// Stops everything first, because running tasks would write to the folder while it is removed.
@@ -249,10 +278,7 @@ impl Machine {
 
     /// A node with other timeouts and intervals.
     pub async fn with(name: &str, timing: Timing) -> Self {
-        // Each node has its own address, so that no outgoing connection takes its port while it restarts.
-        let pid = std::process::id();
-        let ip =
-            format!("127.{}.{}.{}", 100 + (pid >> 8) % 100, pid & 255, NEXT.fetch_add(1, Ordering::Relaxed));
+        let ip = own_ip();
         let port =
             TcpListener::bind((ip.as_str(), 0)).expect("a free port").local_addr().expect("address").port();
         Self::at(name, timing, format!("{ip}:{port}")).await
@@ -263,7 +289,7 @@ impl Machine {
         let folder = tempfile::Builder::new().prefix("gty-cluster-").tempdir().expect("folder");
         let containers = Arc::new(Containers::default());
         let cluster = open(name, folder.path().into(), &timing, &containers).await;
-        Self { name: name.into(), folder, addr, timing, containers, cluster }
+        Self { name: name.into(), folder, addr, timing, containers, cluster, etcd: OnceLock::new() }
     }
 
     /// A cluster with one node.
@@ -273,14 +299,23 @@ impl Machine {
         machine
     }
 
-    /// Makes a cluster with this node.
+    /// Makes a cluster with this node. In the test `etcd`, it gets an etcd of its own.
     pub async fn found(&self) {
-        let request = InitRequest {
-            listen_addr: self.addr.clone(),
-            advertise_addr: self.addr.clone(),
-            ..InitRequest::default()
-        };
-        self.cluster.init(request).await.expect("init");
+        let etcd = (env!("CARGO_CRATE_NAME") == "etcd").then(|| self.etcd.get_or_init(|| new_etcd(&[])));
+        self.found_on(etcd.map(|etcd| spec_of(etcd)).unwrap_or_default()).await.expect("init");
+    }
+
+    /// Makes a cluster with this node and this store.
+    pub async fn found_on(&self, store: StoreSpec) -> Result<NodeId, Error> {
+        let (listen_addr, advertise_addr) = (self.addr.clone(), self.addr.clone());
+        self.cluster.init(InitRequest { listen_addr, advertise_addr, store, ..InitRequest::default() }).await
+    }
+
+    /// The names of the files and folders of its stores.
+    pub fn stores(&self) -> Vec<String> {
+        let names = std::fs::read_dir(self.folder.path()).expect("its folder").flatten();
+        let names = names.filter_map(|entry| entry.file_name().into_string().ok());
+        names.filter(|name| name.starts_with("raft") || name.starts_with("store")).collect()
     }
 
     /// Joins the cluster of a manager.
@@ -364,6 +399,34 @@ where
         assert!(Instant::now() < deadline, "not within {limit:?}: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+}
+
+/// Long enough for anything on a busy machine.
+pub const LONG: Duration = Duration::from_secs(20);
+
+/// Three managers. The first one leads.
+pub async fn three() -> (Machine, Machine, Machine) {
+    let one = Machine::init("one").await;
+    let two = Machine::manager("two", &one).await;
+    let three = Machine::manager("three", &one).await;
+    (one, two, three)
+}
+
+/// The leader, as seen by this node.
+pub async fn leader_seen_by(machine: &Machine) -> Option<gantry_model::id::NodeId> {
+    let nodes = machine.cluster.nodes().await.ok()?;
+    nodes
+        .into_iter()
+        .find(|node| node.manager_status.as_ref().is_some_and(|status| status.leader))
+        .map(|node| node.id)
+}
+
+/// Promotes or demotes a node.
+pub async fn set_role(by: &Machine, node: &Machine, role: NodeRole) -> Result<(), gantry_cluster::Error> {
+    let object = by.cluster.node(node.id().as_str()).await?;
+    let mut spec = object.spec.clone();
+    spec.role = role;
+    by.cluster.update_node(node.id().as_str(), object.version, spec).await
 }
 
 /// A replicated service.

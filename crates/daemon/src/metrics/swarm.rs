@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// All of them; none on a worker.
 pub fn figures(daemon: &Daemon) -> Vec<Figure> {
-    let (Some(state), Some(raft)) = (daemon.cluster.known_state(), daemon.cluster.raft_state()) else {
+    let (Some(state), Some(raft)) = (daemon.cluster.known_state(), daemon.cluster.log_state()) else {
         return Vec::new();
     };
     let mut nodes: BTreeMap<String, f64> = BTreeMap::new();

@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::protocol::Message;
 /// The name of the node that answers.
 const HERE: &str = "here";
 /// What the panel has no use for: keys of the cluster, and more ways into the panel.
-const CLOSED: [&str; 2] = ["/swarm/unlockkey", "/gantry/panel"];
+const CLOSED: [&str; 3] = ["/swarm/unlockkey", "/gantry/store", "/gantry/panel"];
 
 /// Passes a request on, and the connection if it becomes a stream.
 pub async fn pass(
@@ -152,9 +152,13 @@ mod tests {
         assert_eq!(target("/api/here/images/a%2Fb/json?x=1"), Ok("/images/a%2Fb/json?x=1".into()));
         let archive = "/containers/x/archive?path=/gantry/panel";
         assert_eq!(target(&format!("/api/here{archive}")).unwrap(), archive);
-        for closed in
-            ["swarm/unlockkey", "v1.44/swarm//unlockkey", "swarm/%75nlockkey?x", "gantry/panel/link"]
-        {
+        for closed in [
+            "swarm/unlockkey",
+            "v1.44/swarm//unlockkey",
+            "swarm/%75nlockkey?x",
+            "gantry/panel/link",
+            "gantry/store/key",
+        ] {
             assert!(target(&format!("/api/here/{closed}")).is_err(), "{closed}");
         }
     }

@@ -4,7 +4,7 @@ use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Json, Reply, stream};
 use axum::Router;
 use axum::routing::{get, post};
-use gantry_cluster::{InitRequest, JoinRequest, Reach, Rotate};
+use gantry_cluster::{InitRequest, JoinRequest, Reach, Rotate, StoreSpec};
 use gantry_model::node::Availability;
 use gantry_model::nullable;
 use gantry_model::service::Version;
@@ -52,6 +52,9 @@ pub(super) struct InitBody {
     /// Whether this node alone is the cluster, without a port.
     #[serde(rename = "GantryAlone", deserialize_with = "nullable")]
     alone: bool,
+    /// Where the state is kept.
+    #[serde(rename = "GantryStore", deserialize_with = "nullable")]
+    store: StoreSpec,
 }
 
 /// Body of `join`.
@@ -85,7 +88,7 @@ fn availability(word: Option<Word>) -> Result<Availability, ApiError> {
 }
 
 /// Replaces the name of an interface with its address: `eth0`, `eth0:2377`.
-fn resolve(text: &str) -> Result<String, ApiError> {
+pub(super) fn resolve(text: &str) -> Result<String, ApiError> {
     let (name, port) = match text.rsplit_once(':') {
         Some((name, port)) if port.parse::<u16>().is_ok() && !name.contains(':') => (name, Some(port)),
         _ => (text, None),
@@ -99,8 +102,16 @@ fn resolve(text: &str) -> Result<String, ApiError> {
     Ok(port.map_or_else(|| address.to_string(), |port| format!("{address}:{port}")))
 }
 
+/// The address that the client names, else the daemon's default.
+pub(super) fn advertised(daemon: &Daemon, text: &str) -> Result<String, ApiError> {
+    match daemon.settings.default_addr {
+        Some(address) if text.is_empty() => Ok(address.to_string()),
+        _ => resolve(text),
+    }
+}
+
 /// Refuses a cluster with other nodes if their packets could not get here.
-fn need_root(daemon: &Daemon, act: &str) -> Result<(), ApiError> {
+pub(super) fn need_root(daemon: &Daemon, act: &str) -> Result<(), ApiError> {
     let why = "overlay networks between nodes need root, and this daemon has none; `gantry up` works alone";
     if daemon.settings.isolation.is_rootless {
         Err(ApiError::bad_request(format!("{act}: {why}")))
@@ -113,15 +124,9 @@ async fn init(daemon: Shared, Json(body): Json<InitBody>) -> Reply {
     if !body.alone {
         need_root(&daemon, "make a swarm")?;
     }
-    let mut advertise_addr = resolve(&body.advertise_addr)?;
-    if advertise_addr.is_empty()
-        && let Some(address) = daemon.settings.default_addr
-    {
-        advertise_addr = address.to_string();
-    }
     let request = InitRequest {
         listen_addr: resolve(&body.listen_addr)?,
-        advertise_addr,
+        advertise_addr: advertised(&daemon, &body.advertise_addr)?,
         data_path_addr: resolve(&body.data_path_addr)?,
         default_addr_pool: if body.default_addr_pool.is_empty() {
             vec!["10.0.0.0/8".to_owned()]
@@ -140,6 +145,7 @@ async fn init(daemon: Shared, Json(body): Json<InitBody>) -> Reply {
         spec: with_defaults(body.spec),
         availability: availability(body.availability)?,
         reach: if body.alone { Reach::Alone } else { Reach::Others },
+        store: body.store,
     };
     let node = daemon.cluster.init(request).await?;
     stream::json(&node)
@@ -167,17 +173,11 @@ fn with_defaults(mut spec: SwarmSpec) -> SwarmSpec {
 
 async fn join(daemon: Shared, Json(body): Json<JoinBody>) -> Reply {
     need_root(&daemon, "join a swarm")?;
-    let mut advertise_addr = resolve(&body.advertise_addr)?;
-    if advertise_addr.is_empty()
-        && let Some(address) = daemon.settings.default_addr
-    {
-        advertise_addr = address.to_string();
-    }
     let request = JoinRequest {
         remote_addrs: body.remote_addrs,
         token: body.join_token,
         listen_addr: resolve(&body.listen_addr)?,
-        advertise_addr,
+        advertise_addr: advertised(&daemon, &body.advertise_addr)?,
         data_path_addr: resolve(&body.data_path_addr)?,
         availability: availability(body.availability)?,
     };

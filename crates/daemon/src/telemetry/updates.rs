@@ -45,7 +45,7 @@ pub async fn follow_all(daemon: Arc<Daemon>, stop: CancellationToken) {
     let (mut updates, mut last) = (Updates::default(), Timestamp::now());
     while stop.run_until_cancelled(tokio::time::sleep(STEP)).await.is_some() {
         let now = Timestamp::now();
-        let leads = daemon.cluster.raft_state().is_some_and(|raft| raft.leads);
+        let leads = daemon.cluster.log_state().is_some_and(|raft| raft.leads);
         if let Some(state) = daemon.cluster.known_state() {
             updates.0.retain(|id, _| state.services().contains(id.as_str()));
             for service in state.standing_services() {

@@ -1,8 +1,7 @@
-//! Clusters of several managers and workers: joining, forwarding, lost leaders and majorities, promotion,
-//! removal, recovery.
+//! Clusters of several managers and workers: joining, forwarding, lost leaders, promotion, removal, recovery.
+//! The tests `managers` and `etcd` both run these cases, each with its store.
 
-mod lab;
-
+use crate::lab::{LONG, Machine, leader_seen_by, service, set_role, three, until};
 use futures_util::StreamExt;
 use gantry_cluster::{
     AttachRequest, ErrorKind, InitRequest, LocalNodeState, LogMessages, LogOptions, RegistryAuthFrom,
@@ -12,27 +11,8 @@ use gantry_model::network::NetworkSpec;
 use gantry_model::node::{Availability, NodeRole, NodeState, Reachability};
 use gantry_model::secret::DataSpec;
 use gantry_model::task::TaskState;
-use lab::{Machine, service, until};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-
-const LONG: Duration = Duration::from_secs(20);
-
-async fn three() -> (Machine, Machine, Machine) {
-    let one = Machine::init("one").await;
-    let two = Machine::manager("two", &one).await;
-    let three = Machine::manager("three", &one).await;
-    (one, two, three)
-}
-
-/// The leader, as seen by this node.
-async fn leader_seen_by(machine: &Machine) -> Option<gantry_model::id::NodeId> {
-    let nodes = machine.cluster.nodes().await.ok()?;
-    nodes
-        .into_iter()
-        .find(|node| node.manager_status.as_ref().is_some_and(|status| status.leader))
-        .map(|node| node.id)
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_right_token_lets_a_node_in() {
@@ -201,82 +181,6 @@ async fn a_lost_leader_costs_less_than_five_seconds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_majority_reads_go_on_and_writes_fail_at_once() {
-    let (one, mut two, mut three) = three().await;
-    one.cluster.create_service(service("web", "image", 3)).await.expect("create");
-    one.wait_running("web", 3).await;
-    two.stop().await;
-    three.stop().await;
-    until("the majority is missed", LONG, || async { leader_seen_by(&one).await.is_none() }).await;
-    let asked = Instant::now();
-    let error = one.cluster.create_service(service("more", "image", 1)).await.expect_err("no majority");
-    assert!(asked.elapsed() < Duration::from_secs(5), "{:?}", asked.elapsed());
-    assert_eq!(error.kind, ErrorKind::Unavailable);
-    // After this time there can be no election any more.
-    let asked = Instant::now();
-    one.cluster.create_service(service("more", "image", 1)).await.expect_err("no majority");
-    assert!(asked.elapsed() < Duration::from_millis(500), "{:?}", asked.elapsed());
-    assert!(error.message.contains("The swarm does not have a leader."), "{error}");
-    assert_eq!(one.cluster.services().await.expect("reads").len(), 1);
-    assert_eq!(one.cluster.nodes().await.expect("reads").len(), 3);
-    assert!(!one.containers.running().is_empty());
-
-    two.start().await;
-    three.start().await;
-    until("writes go on", LONG, || async {
-        one.cluster.create_service(service("more", "image", 1)).await.is_ok()
-    })
-    .await;
-    three.wait_running("more", 1).await;
-    one.wait_running("web", 3).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_waits_for_the_election_and_a_follower_forgets_a_leader_that_is_gone() {
-    let (one, two, three) = three().await;
-    one.stop().await;
-    two.cluster.create_service(service("web", "image", 1)).await.expect("written by the next leader");
-    let leader = leader_seen_by(&two).await.expect("a leader");
-    let (leader, follower) = if leader == two.id() { (&two, &three) } else { (&three, &two) };
-    leader.stop().await;
-    until("the last one sees no leader", Duration::from_secs(5), || async {
-        leader_seen_by(follower).await.is_none()
-    })
-    .await;
-    let lost = Instant::now();
-    follower.cluster.create_service(service("more", "image", 1)).await.expect_err("no majority");
-    assert!(lost.elapsed() < Duration::from_secs(5), "{:?}", lost.elapsed());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_manager_whose_log_is_empty_begins_anew() {
-    let (one, two, mut three) = three().await;
-    one.cluster.create_service(service("web", "image", 3)).await.expect("create");
-    one.wait_running("web", 3).await;
-    let id = three.id();
-    three.stop().await;
-    let log = three.folder.path().join("raft/log.redb");
-    // This creates a new file, because the thread that wrote the old one may still hold it open.
-    std::fs::remove_file(&log).and_then(|()| std::fs::write(&log, b"")).expect("empty the log");
-    three.start().await;
-    until("it knows the service again", LONG, || async { three.cluster.service("web").await.is_ok() }).await;
-    assert_eq!(three.id(), id);
-    // It counts as a member again, so the others can now lose one manager.
-    until("all managers are reachable", LONG, || async {
-        let nodes = two.cluster.nodes().await.unwrap_or_default();
-        nodes.iter().all(|n| {
-            n.manager_status.as_ref().is_some_and(|s| s.reachability == Some(Reachability::Reachable))
-        })
-    })
-    .await;
-    one.stop().await;
-    until("writes go on", Duration::from_secs(10), || async {
-        three.cluster.create_service(service("after", "image", 1)).await.is_ok()
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_manager_that_was_removed_meanwhile_is_told() {
     let (one, _two, mut three) = three().await;
     let id = three.id();
@@ -296,6 +200,8 @@ async fn a_manager_that_was_removed_meanwhile_is_told() {
         info.local_node_state == LocalNodeState::Error && info.error.contains("Permission denied")
     })
     .await;
+    one.cluster.create_service(service("later", "image", 0)).await.expect("create");
+    until("it learns nothing more", LONG, || async { three.cluster.service("later").await.is_err() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -357,13 +263,6 @@ async fn a_worker_goes_on_without_managers_even_through_a_restart() {
     one.wait_running("web", 4).await;
 }
 
-async fn set_role(by: &Machine, node: &Machine, role: NodeRole) -> Result<(), gantry_cluster::Error> {
-    let object = by.cluster.node(node.id().as_str()).await?;
-    let mut spec = object.spec.clone();
-    spec.role = role;
-    by.cluster.update_node(node.id().as_str(), object.version, spec).await
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_are_promoted_and_demoted_and_the_last_manager_stays() {
     let one = Machine::init("one").await;
@@ -393,7 +292,7 @@ async fn nodes_are_promoted_and_demoted_and_the_last_manager_stays() {
         one.cluster.nodes().await.is_err_and(|error| error.kind == ErrorKind::NotManager)
     })
     .await;
-    until("a worker keeps no log", LONG, || async { !one.folder.path().join("raft").exists() }).await;
+    until("a worker keeps no store", LONG, || async { one.stores().is_empty() }).await;
     let web = two.cluster.service("web").await.expect("inspect");
     let scaled = two.cluster.update_service(
         "web",
@@ -469,28 +368,6 @@ async fn a_lost_majority_is_recovered_by_force_with_all_state() {
     one.wait_running("web", 3).await;
     let next = Machine::manager("next", &one).await;
     assert_eq!(next.cluster.service("web").await.expect("there too").spec.name, "web");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_manager_catches_up_from_a_snapshot() {
-    let timing = Timing { snapshot_every: 20, ..Timing::fast() };
-    let mut one = Machine::with("one", timing).await;
-    one.found().await;
-    for number in 0..30 {
-        one.cluster.create_service(service(&format!("s{number}"), "image", 1)).await.expect("create");
-    }
-    one.wait_running("s29", 1).await;
-    until("a snapshot is made", LONG, || async { one.folder.path().join("raft/snapshot.json.zst").exists() })
-        .await;
-    let two = Machine::manager("two", &one).await;
-    assert_eq!(two.cluster.services().await.expect("services").len(), 30);
-    one.stop().await;
-    one.start().await;
-    until("the restarted manager has all", LONG, || async {
-        one.cluster.services().await.is_ok_and(|services| services.len() == 30)
-    })
-    .await;
-    one.wait_running("s0", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,180 @@
+//! Simulated agents. Each joins with a key of its own, keeps a TLS connection with its session, sends heartbeats, and reports
+//! that its tasks have done what they were told.
+
+use crate::Outcome;
+use gantry_cluster::identity::files::NodeIdentity;
+use gantry_cluster::identity::{ca, tls};
+use gantry_model::id::TaskId;
+use gantry_model::node::{NodeDescription, NodePlatform, NodeResources};
+use gantry_model::task::{TaskState, TaskStatus};
+use hyper_util::rt::TokioIo;
+use proto::dispatcher_client::DispatcherClient;
+use proto::identity_client::IdentityClient;
+use proto::{HeartbeatRequest, IssueRequest, RootRequest, SessionMessage, SessionRequest, StatusRequest};
+use rustls::ClientConfig;
+use serde::Deserialize;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, mpsc, watch};
+use tonic::transport::{Channel, Endpoint};
+
+#[allow(clippy::all)]
+mod proto {
+    tonic::include_proto!("gantry.cluster.v1");
+}
+
+/// So many agents join at the same time.
+const JOINING: usize = 64;
+
+/// Runs agents until the process is killed.
+pub async fn run(leader: &str, token: &str, numbers: std::ops::Range<u32>) -> Outcome {
+    let mut client = IdentityClient::new(connect(leader, tls::unverified_config()?).await?);
+    let root = client.get_root(RootRequest {}).await?.into_inner().root_pem;
+    let (door, mut agents) = (Arc::new(Semaphore::new(JOINING)), tokio::task::JoinSet::new());
+    for number in numbers {
+        let (turn, leader) = (Arc::clone(&door).acquire_owned().await?, leader.to_owned());
+        let (root, token) = (root.clone(), token.to_owned());
+        agents.spawn(async move {
+            let config = join(&leader, root, token).await?;
+            let mut turn = Some(turn);
+            loop {
+                let ended = session(&leader, &config, number, &mut turn).await;
+                if let Some(error) = ended.err().filter(|_| number % 500 == 0) {
+                    eprintln!("agent {number} opens a new session: {error}");
+                }
+                tokio::time::sleep(Duration::from_millis(500)).await;
+            }
+        });
+    }
+    agents.join_next().await.ok_or("no agents")??
+}
+
+async fn connect(addr: &str, config: Arc<ClientConfig>) -> Outcome<Channel> {
+    let stream = tokio::net::TcpStream::connect(addr).await?;
+    stream.set_nodelay(true)?;
+    let connector = tokio_rustls::TlsConnector::from(config);
+    let mut stream = Some(TokioIo::new(connector.connect("swarm-manager".try_into()?, stream).await?));
+    let once = tower::service_fn(move |_| std::future::ready(stream.take().ok_or("the connection is lost")));
+    // The pings are those of real agents.
+    let endpoint = Endpoint::from_static("http://manager").http2_keep_alive_interval(Duration::from_secs(2));
+    Ok(endpoint.connect_with_connector(once).await?)
+}
+
+async fn join(leader: &str, root: String, token: String) -> Outcome<Arc<ClientConfig>> {
+    let (key, csr_pem) = ca::request()?;
+    let mut client = IdentityClient::new(connect(leader, tls::joiner_config(&root)?).await?);
+    let issued = client.issue(IssueRequest { csr_pem, token, availability: String::new() }).await?;
+    let identity = NodeIdentity::new(root, issued.into_inner().certificate_pem, key)?;
+    Ok(Arc::clone(&tls::Credentials::new(identity)?.current().client))
+}
+
+async fn session<T>(leader: &str, config: &Arc<ClientConfig>, number: u32, turn: &mut Option<T>) -> Outcome {
+    let description = serde_json::to_vec(&NodeDescription {
+        hostname: format!("agent{number}"),
+        platform: NodePlatform { architecture: "x86_64".into(), os: "linux".into() },
+        resources: NodeResources {
+            nano_cpus: 16_000_000_000,
+            memory_bytes: 64 << 30,
+            ..NodeResources::default()
+        },
+        ..NodeDescription::default()
+    })?;
+    let addr = Ipv4Addr::from(0xC612_0001 + number).to_string();
+    let request = SessionRequest { description, data_path_addr: addr.clone(), addr, takes_changes: true };
+    let mut client = DispatcherClient::new(connect(leader, Arc::clone(config)).await?);
+    let mut messages = client.session(request).await?.into_inner();
+    let first = messages.message().await?.ok_or("no first message")?;
+    *turn = None;
+    let (id, period) = (first.session_id.clone(), Duration::from_millis(first.heartbeat_millis));
+    let ((applied, index), (reports, waiting)) = (watch::channel(0), mpsc::unbounded_channel());
+    let listen = async {
+        let mut message = first;
+        loop {
+            if let Some(statuses) = statuses(&message)? {
+                statuses.into_iter().try_for_each(|status| reports.send(status))?;
+                applied.send_replace(message.index);
+            }
+            message = messages.message().await?.ok_or("the leader has ended the session")?;
+        }
+    };
+    tokio::select! {
+        ended = listen => ended,
+        ended = beat(client.clone(), &id, period, index) => ended,
+        ended = report(client, &id, waiting) => ended,
+    }
+}
+
+/// Like a real agent, it also says at once that it has applied a message.
+async fn beat(
+    mut client: DispatcherClient<Channel>,
+    id: &str,
+    period: Duration,
+    mut index: watch::Receiver<u64>,
+) -> Outcome {
+    loop {
+        drop(tokio::time::timeout(period, index.changed()).await);
+        let (applied, clock) = (*index.borrow_and_update(), jiff::Timestamp::now().as_millisecond());
+        let (paths, loads) = (b"[]".to_vec(), b"[]".to_vec());
+        client
+            .heartbeat(HeartbeatRequest {
+                session_id: id.into(),
+                paths,
+                silent: Vec::new(),
+                applied,
+                loads,
+                clock,
+            })
+            .await?;
+    }
+}
+
+async fn report(
+    mut client: DispatcherClient<Channel>,
+    id: &str,
+    mut waiting: mpsc::UnboundedReceiver<(TaskId, TaskStatus)>,
+) -> Outcome {
+    let mut group = Vec::new();
+    while waiting.recv_many(&mut group, usize::MAX).await > 0 {
+        let updates = serde_json::to_vec(&std::mem::take(&mut group))?;
+        client.update_status(StatusRequest { session_id: id.into(), updates }).await?;
+    }
+    Ok(())
+}
+
+/// The tasks of a whole assignment, or the new and changed ones.
+#[derive(Deserialize)]
+struct Tasks {
+    #[serde(default, rename = "Tasks", alias = "put")]
+    list: Vec<Told>,
+}
+
+#[derive(Deserialize)]
+struct Changes {
+    tasks: Tasks,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Told {
+    #[serde(rename = "ID")]
+    id: TaskId,
+    desired_state: TaskState,
+    status: TaskStatus,
+}
+
+/// What the tasks of a message become; `None` if it has no orders.
+fn statuses(message: &SessionMessage) -> Outcome<Option<Vec<(TaskId, TaskStatus)>>> {
+    let tasks: Tasks = match (message.assignment.as_slice(), message.changes.as_slice()) {
+        ([], []) => return Ok(None),
+        ([], changes) => serde_json::from_slice::<Changes>(changes)?.tasks,
+        (whole, _) => serde_json::from_slice(whole)?,
+    };
+    let status = |task: Told| {
+        let state = task.desired_state.min(TaskState::Shutdown);
+        let timestamp = Some(jiff::Timestamp::now().into());
+        let status = TaskStatus { state, timestamp, message: state.to_string(), ..TaskStatus::default() };
+        (task.status.state < state).then_some((task.id, status))
+    };
+    Ok(Some(tasks.list.into_iter().filter_map(status).collect()))
+}

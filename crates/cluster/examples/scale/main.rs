@@ -1,0 +1,243 @@
+//! `cargo xtask bench cluster`: three real managers against simulated agents on real connections, on each store.
+//!
+//! `scale AGENTS TASKS [embedded|etcd]`. For each store one process is the leader and measures itself. The other managers and
+//! the agents are its children.
+
+mod agents;
+#[path = "../../tests/lab/mod.rs"]
+mod lab;
+
+use gantry_cluster::{Cluster, InitRequest, JoinRequest, RegistryAuthFrom, Rollback, StoreSpec, Timing};
+use gantry_model::node::{Availability, NodeState};
+use gantry_model::secret::DataSpec;
+use gantry_model::service::{ServiceSpec, UpdateConfig};
+use gantry_model::swarm::SwarmSpec;
+use gantry_model::task::TaskState;
+use gantry_planner::State;
+use lab::Machine;
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, set_parent_process_death_signal, setrlimit};
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// A lost node's tasks move after four of these.
+const HEARTBEAT: Duration = Duration::from_secs(2);
+/// One service has a twentieth of the tasks, and a twentieth of the nodes is lost.
+const PARTS: u32 = 20;
+const REST: Duration = Duration::from_secs(10);
+const WRITING: Duration = Duration::from_secs(5);
+
+#[tokio::main]
+async fn main() -> Outcome {
+    let files = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files })?;
+    set_parent_process_death_signal(Some(Signal::KILL))?;
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["agents", leader, token, from, to] => agents::run(leader, token, from.parse()?..to.parse()?).await,
+        ["manager", leader, token] => follow(leader, token).await,
+        [agents, tasks, store] => lead(agents.parse()?, tasks.parse()?, store).await,
+        [agents, tasks] => ["embedded", "etcd"].into_iter().try_for_each(|store| {
+            let status = Process::start(&[agents, tasks, store])?.0.wait()?;
+            if status.success() { Ok(()) } else { Err(format!("the run on {store} has failed").into()) }
+        }),
+        _ => Err("usage: scale AGENTS TASKS [embedded|etcd]".into()),
+    }
+}
+
+/// This program again. It is killed on drop.
+struct Process(Child);
+
+impl Process {
+    fn start(args: &[&str]) -> Outcome<Self> {
+        Ok(Self(Command::new(std::env::current_exe()?).args(args).spawn()?))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        drop(self.0.kill().and_then(|()| self.0.wait()));
+    }
+}
+
+async fn follow(leader: &str, token: &str) -> Outcome {
+    let machine = Machine::with("follower", Timing::default()).await;
+    let (listen_addr, advertise_addr) = (machine.addr.clone(), machine.addr.clone());
+    let (remote_addrs, token, availability) =
+        (vec![leader.to_owned()], token.to_owned(), Availability::Drain);
+    let request = JoinRequest {
+        remote_addrs,
+        token,
+        listen_addr,
+        advertise_addr,
+        availability,
+        ..JoinRequest::default()
+    };
+    machine.cluster.join(request).await?;
+    std::future::pending().await
+}
+
+async fn lead(agents: u32, tasks: u32, store: &str) -> Outcome {
+    println!("\n### {store}: {agents} agents, {tasks} tasks, a heartbeat every {HEARTBEAT:?}\n");
+    // The folders of the children are removed with this one.
+    let folder = tempfile::tempdir()?;
+    let etcd = (store == "etcd").then(|| lab::new_etcd(&[]));
+    let leader = Machine::with("leader", Timing::default()).await;
+    let cluster = &leader.cluster;
+    let mut spec = SwarmSpec { name: "default".into(), ..SwarmSpec::default() };
+    spec.dispatcher.heartbeat_period = HEARTBEAT.as_nanos().try_into()?;
+    let (listen_addr, advertise_addr) = (leader.addr.clone(), leader.addr.clone());
+    let store = etcd.as_deref().map_or_else(StoreSpec::default, lab::spec_of);
+    let availability = Availability::Drain;
+    cluster
+        .init(InitRequest {
+            listen_addr,
+            advertise_addr,
+            spec,
+            store,
+            availability,
+            ..InitRequest::default()
+        })
+        .await?;
+    let tokens = cluster.swarm().await?.join_tokens;
+    println!("| step | seconds | leader's CPU seconds | leader's MB |\n|---|---|---|---|");
+    let mut managers = Vec::new();
+    for count in [2, 3] {
+        let step = Step::begin()?;
+        let mut command = Command::new(std::env::current_exe()?);
+        managers.push(Process(
+            command.args(["manager", &leader.addr, &tokens.manager]).env("TMPDIR", folder.path()).spawn()?,
+        ));
+        until(cluster, |state| {
+            state.nodes().iter().filter(|node| node.manager_status.is_some()).count() == count
+        })
+        .await?;
+        step.end(&format!("manager {count} starts and joins"))?;
+    }
+    write(cluster).await?;
+
+    let (step, lost) = (Step::begin()?, agents / PARTS);
+    let crowd = |from: u32, to: u32| {
+        Process::start(&["agents", &leader.addr, &tokens.worker, &from.to_string(), &to.to_string()])
+    };
+    let (doomed, _others) = (crowd(0, lost)?, crowd(lost, agents)?);
+    until(cluster, |state| nodes_in(state, NodeState::Ready) == agents as usize + 3).await?;
+    step.end(&format!("{agents} agents join"))?;
+    run_tasks(cluster, tasks).await?;
+
+    let step = Step::begin()?;
+    tokio::time::sleep(REST).await;
+    step.end("heartbeats only")?;
+    update(cluster, tasks / PARTS).await?;
+
+    let step = Step::begin()?;
+    drop(doomed);
+    until(cluster, |state| nodes_in(state, NodeState::Down) >= lost as usize).await?;
+    until(cluster, |state| running(state) == tasks as usize).await?;
+    step.end(&format!("{lost} nodes are lost, and their tasks run elsewhere"))?;
+    let peaks = managers.iter().map(|manager| megabytes(&manager.0.id().to_string(), "VmHWM"));
+    println!(
+        "\nMost memory: leader {} MB, followers {:?} MB.",
+        megabytes("self", "VmHWM")?,
+        peaks.collect::<Outcome<Vec<_>>>()?
+    );
+    Ok(())
+}
+
+/// Users' writes, which the leader takes one at a time.
+async fn write(cluster: &Cluster) -> Outcome {
+    let (step, mut count) = (Step::begin()?, 0);
+    while step.at.elapsed() < WRITING {
+        let id = cluster
+            .create_config(DataSpec { name: "one".into(), data: "eA==".into(), ..DataSpec::default() })
+            .await?;
+        cluster.remove_config(id.as_str()).await?;
+        count += 2;
+    }
+    step.end(&format!("{} writes a second, one after the other", count / WRITING.as_secs()))
+}
+
+fn service(number: u32, image: &str, replicas: u32) -> ServiceSpec {
+    let update =
+        UpdateConfig { parallelism: u64::from(replicas / 10), monitor: 1, ..UpdateConfig::default() };
+    ServiceSpec { update_config: Some(update), ..lab::service(&format!("s{number}"), image, replicas.into()) }
+}
+
+async fn run_tasks(cluster: &Cluster, tasks: u32) -> Outcome {
+    let step = Step::begin()?;
+    for number in 0..PARTS {
+        cluster.create_service(service(number, "first", tasks / PARTS)).await?;
+    }
+    until(cluster, |state| running(state) == tasks as usize).await?;
+    step.end(&format!("{tasks} tasks of {PARTS} services run"))
+}
+
+async fn update(cluster: &Cluster, replicas: u32) -> Outcome {
+    let (step, version) = (Step::begin()?, cluster.service("s0").await?.version);
+    cluster
+        .update_service("s0", version, service(0, "second", replicas), RegistryAuthFrom::Spec, Rollback::No)
+        .await?;
+    let status = |state: &State| Some(state.service_named("s0")?.update_status.as_ref()?.state);
+    until(cluster, |state| status(state).is_some_and(|status| status.is_completed())).await?;
+    step.end(&format!("{replicas} tasks are updated, a tenth at a time"))
+}
+
+fn nodes_in(state: &State, wanted: NodeState) -> usize {
+    state.nodes().iter().filter(|node| node.status.state == wanted).count()
+}
+
+/// The tasks that run on nodes that answer.
+fn running(state: &State) -> usize {
+    let ready = state.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
+    let tasks = ready.flat_map(|node| state.tasks_of_node(&node.id));
+    tasks
+        .filter(|task| (task.status.state, task.desired_state) == (TaskState::Running, TaskState::Running))
+        .count()
+}
+
+/// Waits for a state. Looking takes a twentieth of the time at most, and counts as the leader's work.
+async fn until(cluster: &Cluster, is_reached: impl Fn(&State) -> bool) -> Outcome {
+    let (begun, mut led) = (Instant::now(), Instant::now());
+    while begun.elapsed() < Duration::from_secs(600) {
+        let looked = Instant::now();
+        if cluster.log_state().is_some_and(|log| log.leads) {
+            led = looked;
+        } else if led.elapsed() > REST {
+            return Err("another manager leads now".into());
+        }
+        if cluster.known_state().is_some_and(|state| is_reached(&state)) {
+            return Ok(());
+        }
+        tokio::time::sleep(
+            (looked.elapsed() * 20).clamp(Duration::from_millis(10), Duration::from_millis(500)),
+        )
+        .await;
+    }
+    Err("a step has not ended within ten minutes".into())
+}
+
+/// The beginning of a line of the table.
+struct Step {
+    at: Instant,
+    cpu: f64,
+}
+
+impl Step {
+    fn begin() -> Outcome<Self> {
+        let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+        Ok(Self { at: Instant::now(), cpu: Duration::try_from(time)?.as_secs_f64() })
+    }
+
+    fn end(self, what: &str) -> Outcome {
+        let (seconds, cpu) = (self.at.elapsed().as_secs_f64(), Self::begin()?.cpu - self.cpu);
+        println!("| {what} | {seconds:.1} | {cpu:.1} | {} |", megabytes("self", "VmRSS")?);
+        Ok(())
+    }
+}
+
+fn megabytes(process: &str, field: &str) -> Outcome<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
+    let line = status.lines().find(|line| line.starts_with(field));
+    Ok(line.and_then(|line| line.split_whitespace().nth(1)).ok_or("no such field")?.parse::<u64>()? / 1000)
+}

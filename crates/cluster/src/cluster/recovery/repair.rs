@@ -1,0 +1,146 @@
+//! A repair: the cluster goes on from what this manager knows, without the managers or the etcd that are lost.
+
+use super::{Recovery, absent, summary};
+use crate::cluster::Cluster;
+use crate::config::RemoteManager;
+use crate::error::{Error, Result};
+use crate::etcd::Tree;
+use crate::manager::Manager;
+use crate::manager::standing::Standing;
+use crate::store::key::StoreKey;
+use crate::store::shelf::Description;
+use crate::store::spec::StoreSpec;
+use futures_util::StreamExt;
+use gantry_planner::State;
+use serde::Deserialize;
+
+/// The request to repair a cluster.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RepairRequest {
+    /// The store in which the cluster goes on; `None`: the present one.
+    pub store: Option<StoreSpec>,
+    /// Only say what would happen.
+    pub dry_run: bool,
+}
+
+/// Who answers, this manager included, and who does not.
+struct Roll {
+    present: Vec<(RemoteManager, Standing)>,
+    absent: Vec<RemoteManager>,
+}
+
+impl Cluster {
+    /// Repairs a cluster that can't write any more.
+    pub async fn repair(&self, request: RepairRequest) -> Result<Recovery> {
+        let _changing = self.shared.changing.lock().await;
+        let (node, manager) = (self.inside()?, self.any_manager()?);
+        let present = manager.store.description();
+        // An election may be going on.
+        drop(manager.store.wait_leader(manager.store.patience()).await);
+        let roll = Roll::call(&manager).await;
+        roll.check(&manager)?;
+        let mut state = manager.store.newest();
+        let place = match &request.store {
+            None => present.clone(),
+            Some(spec) => {
+                let known = present.etcd.as_ref().map(|access| Ok(access.key.clone()));
+                Description::asked(spec, known.unwrap_or_else(|| StoreKey::of(&state))?)?
+            }
+        };
+        place.check().await.map_err(|error| {
+            Error::precondition(format!(
+                "nothing was repaired: {error}. To go on without it, name another etcd or \"embedded\" with --store"
+            ))
+        })?;
+        let from_etcd = newer_in_etcd(&manager, &place).await;
+        let may_lose = roll.may_lose(&manager) || from_etcd.is_some();
+        state = from_etcd.unwrap_or(state);
+        if state.node(manager.store.id()).is_none() {
+            return Err(Error::precondition(
+                "this manager has no state of the swarm: repair at another manager, or run `gantry swarm restore`",
+            ));
+        }
+        let recovery =
+            Recovery { url: place.url().to_owned(), may_lose, notes: roll.notes(&manager, &state, may_lose) };
+        if !request.dry_run {
+            self.continue_with(&node, node.settings(), &state, place).await?;
+        }
+        Ok(recovery)
+    }
+}
+
+/// The state in etcd, if only the way there was broken, and etcd has more than this manager.
+async fn newer_in_etcd(manager: &Manager, place: &Description) -> Option<State> {
+    let tree = Tree::new(place.etcd.as_ref()?, manager.store.description().generation).ok()?;
+    let replica = tree.load().await.ok()?;
+    (replica.mark.index > manager.store.knowledge().index).then(|| State::clone(&replica.state))
+}
+
+impl Roll {
+    async fn call(manager: &Manager) -> Self {
+        let mut roll = Self { present: Vec::new(), absent: Vec::new() };
+        let mut answers: Vec<_> = manager.standings(manager.store.members()).collect().await;
+        answers.sort_by_key(|(other, _)| manager.name_of(other));
+        for (other, standing) in answers {
+            match standing {
+                Ok(standing) => roll.present.push((other, standing)),
+                Err(_) => roll.absent.push(other),
+            }
+        }
+        roll
+    }
+
+    /// Refuses a repair that is not needed, or that would lose more here than elsewhere.
+    fn check(&self, manager: &Manager) -> Result<()> {
+        if let Some((leader, _)) = self.present.iter().find(|(_, it)| it.leads && it.trouble.is_none()) {
+            return Err(Error::precondition(format!(
+                "the swarm needs no repair: manager {} leads it. `gantry swarm store inspect` shows each manager",
+                manager.name_of(leader)
+            )));
+        }
+        if let Some(leader) = manager.store.leader().filter(|leader| self.absent.contains(leader)) {
+            return Err(Error::precondition(format!(
+                "manager {} leads the swarm, but this one can't reach it: mend the network, or stop that manager first",
+                manager.name_of(&leader)
+            )));
+        }
+        let rank = |it: &Standing| (it.store.generation, it.knowledge.term, it.knowledge.index);
+        match self.present.iter().max_by_key(|(_, it)| rank(it)) {
+            Some((other, best)) if rank(best) > rank(&manager.standing()) => {
+                Err(Error::precondition(format!(
+                    "manager {} knows later changes than this one: run the repair there",
+                    manager.name_of(other)
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// With Raft a majority has each acknowledged change, so any half of the voters includes one that has it. With etcd only
+    /// the leader of that time is sure to have it.
+    fn may_lose(&self, manager: &Manager) -> bool {
+        let voters = manager.store.voters();
+        let sure =
+            self.present.iter().filter(|(other, it)| it.knowledge.whole && voters.contains(&other.node_id));
+        match manager.store.embedded() {
+            Some(_) => sure.count() * 2 < voters.len(),
+            None => sure.count() < voters.len(),
+        }
+    }
+
+    fn notes(&self, manager: &Manager, state: &State, may_lose: bool) -> Vec<String> {
+        let mut notes = vec![format!("The swarm goes on with {}.", summary(state))];
+        notes.push(match may_lose {
+            false => "No change that was acknowledged is lost.".to_owned(),
+            true => "Changes after that may be lost: the managers that answer can't be sure that they have all. Tasks of such \
+                     changes are stopped, and jobs may run again."
+                .to_owned(),
+        });
+        let others =
+            self.present.iter().map(|(other, _)| other).filter(|other| other.node_id != *manager.store.id());
+        notes.extend(others.map(|other| format!("Manager {} answers, and follows.", manager.name_of(other))));
+        notes.extend(self.absent.iter().map(|other| absent(&manager.name_of(other))));
+        notes
+    }
+}

@@ -1,0 +1,291 @@
+//! A restore: the cluster goes on with the state of a backup, or with that in an etcd whose managers are all lost.
+
+use super::{Backup, Recovery, absent, seconds, summary};
+use crate::cluster::lifecycle::{Addresses, first_identity, wait_joined};
+use crate::cluster::{Cluster, Slot};
+use crate::error::{Error, Result};
+use crate::etcd::{Access, Tree};
+use crate::identity::ca::Authority;
+use crate::manager::identity::new_node;
+use crate::node::Node;
+use crate::store::key::StoreKey;
+use crate::store::shelf::Description;
+use crate::store::spec::StoreSpec;
+use crate::store::{Seed, blocking};
+use gantry_model::id::NodeId;
+use gantry_model::node::{self, Availability, NodeRole};
+use gantry_model::service::Version;
+use gantry_planner::table::{Keyed, Table};
+use gantry_planner::{Change, ClusterRecord, Object, ObjectRef, State};
+use jiff::Timestamp;
+use serde::Deserialize;
+
+/// So many names are told in one sentence.
+const NAMES: usize = 10;
+
+/// The request to restore a cluster.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RestoreRequest {
+    /// The store key. A manager of the same cluster knows it.
+    pub key: String,
+    /// The etcd that has the state; `None`: the backup has it.
+    pub from: Option<StoreSpec>,
+    /// The store in which the cluster goes on; `None`: this manager's, else `from`, else the embedded one.
+    pub store: Option<StoreSpec>,
+    /// As in [`crate::InitRequest`], for a node outside a cluster.
+    pub listen_addr: String,
+    /// The same.
+    pub advertise_addr: String,
+    /// The same.
+    pub data_path_addr: String,
+    /// Only say what would happen.
+    pub dry_run: bool,
+}
+
+impl Cluster {
+    /// Takes a manager's cluster back to a backup, or makes a node outside a cluster the manager of the one in the backup.
+    pub async fn restore(&self, request: RestoreRequest, backup: Vec<u8>) -> Result<Recovery> {
+        let _changing = self.shared.changing.lock().await;
+        match self.slot() {
+            Slot::Outside => self.restore_anew(request, backup).await,
+            _ => self.restore_in_place(self.inside()?, request, backup).await,
+        }
+    }
+
+    async fn restore_in_place(
+        &self,
+        node: Node,
+        request: RestoreRequest,
+        backup: Vec<u8>,
+    ) -> Result<Recovery> {
+        let manager = self.any_manager()?;
+        let key = StoreKey::parse(&self.store_key()?)?;
+        if !request.key.is_empty() && StoreKey::parse(&request.key)? != key {
+            return Err(Error::precondition(
+                "this node manages another swarm than that of the store key: check the key, or restore on a node outside any swarm",
+            ));
+        }
+        let (mut state, source) = read(&request, backup, &key).await?;
+        drop(manager.catch_up().await);
+        let present = manager.store.newest();
+        let mut notes = vec![format!("{source} has {}.", summary(&state))];
+        keep_nodes(&mut state, &present)?;
+        if state.node(manager.store.id()).is_none() {
+            return Err(Error::precondition(
+                "the backup does not know this node: run `gantry swarm leave --force` first",
+            ));
+        }
+        let place = match &request.store {
+            Some(spec) => Description::asked(spec, key)?,
+            None => manager.store.description().clone(),
+        };
+        place.check().await?;
+        notes.extend(differences(&state, &present));
+        let managers = self.store().await?.managers.into_iter().filter(|other| other.index == 0);
+        notes.extend(managers.map(|other| absent(&format!("{} ({})", other.hostname, other.addr))));
+        notes.push("All later changes are lost, and jobs may run again. Nodes, tokens and the swarm's settings stay.".into());
+        let recovery = Recovery { url: place.url().to_owned(), may_lose: true, notes };
+        if !request.dry_run {
+            self.continue_with(&node, node.settings(), &state, place).await?;
+        }
+        Ok(recovery)
+    }
+
+    async fn restore_anew(&self, request: RestoreRequest, backup: Vec<u8>) -> Result<Recovery> {
+        if request.key.is_empty() {
+            return Err(Error::invalid(
+                "a node outside the swarm needs the key that `gantry swarm store key` printed",
+            ));
+        }
+        let key = StoreKey::parse(&request.key)?;
+        let addresses =
+            Addresses::new(&request.listen_addr, &request.advertise_addr, &request.data_path_addr)?;
+        let (mut state, source) = read(&request, backup, &key).await?;
+        let from = request
+            .from
+            .as_ref()
+            .map(|from| Description::asked(from, key.clone()))
+            .transpose()?
+            .and_then(|it| it.etcd);
+        let place = Description::asked(&request.store.or(request.from.clone()).unwrap_or_default(), key)?;
+        place.check().await?;
+        let mut earlier = Vec::new();
+        for access in [&place.etcd, &from].into_iter().flatten() {
+            earlier.extend(abandoned(access).await?);
+        }
+        let mut notes = vec![format!("{source} has {}.", summary(&state))];
+        let may_lose = request.from.is_none();
+        notes.extend(
+            may_lose.then(|| {
+                "All later changes are lost, their tasks are stopped, and jobs may run again.".into()
+            }),
+        );
+        let hostname = self.shared.config.executor.describe().await.hostname;
+        let (id, role) = take_a_place(&mut state, &addresses.advertise, &hostname)?;
+        notes.push(role);
+        let others = state
+            .nodes()
+            .sorted()
+            .into_iter()
+            .filter(|node| node.spec.role == NodeRole::Manager && node.id != id);
+        notes.extend(others.map(|node| absent(&node.description.hostname)));
+        let recovery = Recovery { url: place.url().to_owned(), may_lose, notes };
+        if !request.dry_run {
+            self.enter_with(&state, &id, addresses, place).await?;
+            let generation = self.any_manager()?.store.description().generation;
+            // Managers that come back must not go on with it.
+            for tree in earlier {
+                tree.supersede(generation).await?;
+            }
+        }
+        Ok(recovery)
+    }
+
+    /// Becomes the first manager of a new generation. The settings are written last, so a crash leaves the node outside.
+    async fn enter_with(
+        &self,
+        state: &State,
+        id: &NodeId,
+        addresses: Addresses,
+        place: Description,
+    ) -> Result<()> {
+        let record = state.cluster().ok_or_else(|| Error::invalid("the backup holds no swarm"))?;
+        let authority =
+            Authority::from_parts(record.secrets.ca_certificate.clone(), record.secrets.ca_key.clone());
+        let identity = first_identity(
+            &authority,
+            id,
+            &record.cluster.id,
+            self.shared.config.timing.certificate_validity,
+        )?;
+        let settings = addresses.settings(&identity);
+        let vault = self.begin(&settings, &identity).await?;
+        let seed = Seed::next(state, settings.as_only_member(), 0);
+        let (store, layout) = (place.with(&seed), self.shared.layout.clone());
+        let entered = async {
+            let (shelf, present) = (layout.shelf(&vault), store.clone());
+            shelf.found(&store, &seed).await?;
+            let (layout, saved) = (layout.clone(), settings.clone());
+            blocking(move || shelf.switch(&present).and_then(|()| layout.save(&saved))).await?;
+            self.start_unlocked(settings, vault).await
+        };
+        if let Err(error) = entered.await {
+            store.uproot().await;
+            blocking(move || layout.wipe()).await?;
+            return Err(error);
+        }
+        wait_joined(&self.inside()?).await
+    }
+}
+
+/// The state to go on with, and how people know where it comes from.
+async fn read(request: &RestoreRequest, backup: Vec<u8>, key: &StoreKey) -> Result<(State, String)> {
+    let key = key.clone();
+    let Some(from) = &request.from else {
+        let Backup { made_at, state } = blocking(move || Backup::read(&backup, &key)).await?;
+        return Ok((state, format!("The backup of {}", seconds(made_at))));
+    };
+    let access =
+        Description::asked(from, key)?.etcd.ok_or_else(|| Error::invalid("only an etcd can be read"))?;
+    let tree = abandoned(&access).await?;
+    let tree =
+        tree.ok_or_else(|| Error::invalid(format!("{} has no swarm with this store key", from.url)))?;
+    Ok((State::clone(&tree.load().await?.state), from.url.clone()))
+}
+
+/// The swarm's last generation in an etcd, if it has one there. It must have no manager: two swarms would be one too many.
+async fn abandoned(access: &Access) -> Result<Option<Tree>> {
+    let Some(tree) = Tree::newest(access).await? else { return Ok(None) };
+    match tree.overview().await?.present() {
+        None => Ok(Some(tree)),
+        Some(id) => Err(Error::precondition(format!(
+            "manager {id} still works with {}: restore or repair at that manager, or name another store",
+            access.spec.url
+        ))),
+    }
+}
+
+fn apply(state: &mut State, changes: &[Change]) -> Result<()> {
+    state.apply(state.index(), Timestamp::now(), changes).map_err(|e| Error::trouble("adapt the backup", &e))
+}
+
+/// Gives an old state the present nodes and secrets of the cluster. A node that was removed must not be let in again.
+fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
+    let Some(record) = present.cluster() else { return Ok(()) };
+    let gone = old.nodes().iter().filter(|node| present.node(&node.id).is_none());
+    let mut changes: Vec<Change> =
+        gone.map(|node| Change::delete(ObjectRef::Node(node.id.clone()))).collect();
+    changes.extend(
+        present.nodes().iter().map(|node| Change::force(Object::Node(Box::new(node::Node::clone(node))))),
+    );
+    changes.push(Change::force(Object::Cluster(Box::new(ClusterRecord::clone(record)))));
+    apply(old, &changes)
+}
+
+/// What a restore does to the present objects.
+fn differences(old: &State, present: &State) -> Vec<String> {
+    let mut sentences =
+        compare("Services", old.services(), present.services(), |it| (&it.spec.name, it.spec_since));
+    // Networks, secrets and configs keep their contents for life.
+    let same = Version::default();
+    sentences
+        .extend(compare("Networks", old.networks(), present.networks(), |it| (&it.network.spec.name, same)));
+    sentences.extend(compare("Secrets", old.secrets(), present.secrets(), |it| (&it.spec.name, same)));
+    sentences.extend(compare("Configs", old.configs(), present.configs(), |it| (&it.spec.name, same)));
+    sentences
+}
+
+/// `describe` gives the name of an object, and the version of its content.
+fn compare<T: Keyed>(
+    kind: &str,
+    old: &Table<T>,
+    present: &Table<T>,
+    describe: impl Fn(&T) -> (&String, Version),
+) -> Vec<String> {
+    let sentence = |verb: &str, table: &Table<T>, is_meant: &dyn Fn(&T) -> bool| {
+        let mut names: Vec<&str> =
+            table.iter().filter(|it| is_meant(it)).map(|it| describe(it).0.as_str()).collect();
+        names.sort_unstable();
+        let more =
+            names.len().checked_sub(NAMES).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
+        names.truncate(NAMES);
+        (!names.is_empty())
+            .then(|| format!("{kind} that {verb}: {}{}.", names.join(", "), more.unwrap_or_default()))
+    };
+    let sentences = [
+        sentence("are removed", present, &|it| !old.contains(it.key())),
+        sentence("go back", present, &|it| {
+            old.get(it.key()).is_some_and(|old| describe(old).1 != describe(it).1)
+        }),
+        sentence("come back", old, &|it| !present.contains(it.key())),
+    ];
+    sentences.into_iter().flatten().collect()
+}
+
+/// Chooses who this node is in the state. The other nodes trust a manager only under the id that they know for its address.
+fn take_a_place(state: &mut State, advertise: &str, hostname: &str) -> Result<(NodeId, String)> {
+    let managers = || {
+        let managers = state.nodes().sorted().into_iter().filter(|node| node.spec.role == NodeRole::Manager);
+        managers.filter_map(|node| Some((node, node.manager_status.as_ref()?.addr.as_str())))
+    };
+    if let Some((node, _)) = managers().find(|(_, addr)| *addr == advertise) {
+        let name = &node.description.hostname;
+        return Ok((
+            node.id.clone(),
+            format!("This node takes the place of manager {name}. The other nodes find it."),
+        ));
+    }
+    let known: Vec<&str> = managers().map(|(_, addr)| addr).collect();
+    let note = format!(
+        "The other nodes look for managers at {}, and this node is at {advertise}. They have to leave and join again.",
+        known.join(", ")
+    );
+    if let Some((node, _)) = managers().find(|(node, _)| node.description.hostname == hostname) {
+        return Ok((node.id.clone(), note));
+    }
+    let id = NodeId::from_random(crate::control::random()?);
+    let node = new_node(id.clone(), NodeRole::Manager, Availability::Active);
+    apply(state, &[Change::create(Object::Node(Box::new(node)))])?;
+    Ok((id, note))
+}

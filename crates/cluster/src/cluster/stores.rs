@@ -1,0 +1,164 @@
+//! The cluster's store as users see it: what it is, its key, and its move to another one.
+
+use super::Cluster;
+use crate::control::request::Request;
+use crate::error::{Error, ErrorKind, Result};
+use crate::etcd::Tree;
+use crate::manager::Manager;
+use crate::store::key::StoreKey;
+use crate::store::spec::{EMBEDDED, StoreSpec};
+use futures_util::StreamExt;
+use gantry_model::id::NodeId;
+use serde::Serialize;
+use std::time::{Duration, Instant};
+
+/// How long the managers may take to start with a new store.
+const SWITCH: Duration = Duration::from_secs(60);
+/// How long a manager that has lost the leader's answer waits for a sign that the state has moved.
+const DOUBT: Duration = Duration::from_secs(3);
+
+/// A cluster's store.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct StoreInfo {
+    /// `embedded`, or the address of the etcd.
+    #[serde(rename = "URL")]
+    pub url: String,
+    /// What the keys in etcd begin with; empty for the embedded store.
+    pub prefix: String,
+    /// Grows with each move, repair and restore.
+    pub generation: u64,
+    /// The managers, by their names.
+    pub managers: Vec<ManagerInfo>,
+}
+
+/// What one manager has of the store.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ManagerInfo {
+    /// Its id.
+    #[serde(rename = "NodeID")]
+    pub node_id: NodeId,
+    /// The name of its host.
+    pub hostname: String,
+    /// `host:port`.
+    pub addr: String,
+    /// Whether it leads.
+    pub leader: bool,
+    /// The index of the newest change that it has; 0 if it does not answer.
+    pub index: u64,
+    /// What is wrong with it; empty if nothing is.
+    pub error: String,
+}
+
+impl StoreInfo {
+    /// Whether a manager leads whose store takes writes.
+    pub fn works(&self) -> bool {
+        self.managers.iter().any(|manager| manager.leader && manager.error.is_empty())
+    }
+}
+
+async fn survey(manager: &Manager) -> Result<StoreInfo> {
+    let (store, state) = (manager.store.description(), manager.store.read());
+    let mut members = manager.store.members();
+    if members.is_empty() {
+        members.push(crate::RemoteManager { node_id: manager.store.id().clone(), addr: String::new() });
+    }
+    let managers = manager.standings(members).map(|(other, standing)| {
+        let hostname = state.node(&other.node_id).map(|node| node.description.hostname.clone());
+        let (leader, index, error) = match standing {
+            Ok(it) if it.store.generation != store.generation => {
+                (false, 0, format!("it has generation {} in {}", it.store.generation, it.store.url()))
+            }
+            Ok(it) => (it.leads, it.knowledge.index, it.trouble.unwrap_or_default()),
+            Err(error) => (false, 0, error.message),
+        };
+        ManagerInfo {
+            node_id: other.node_id,
+            hostname: hostname.unwrap_or_default(),
+            addr: other.addr,
+            leader,
+            index,
+            error,
+        }
+    });
+    let mut managers: Vec<ManagerInfo> = managers.collect().await;
+    managers.sort_by(|a, b| (&a.hostname, &a.node_id).cmp(&(&b.hostname, &b.node_id)));
+    let tree = store.etcd.as_ref().map(|access| Tree::new(access, store.generation)).transpose()?;
+    let prefix = tree.map(|tree| tree.path("")).unwrap_or_default();
+    Ok(StoreInfo { url: store.url().to_owned(), prefix, generation: store.generation, managers })
+}
+
+impl Cluster {
+    /// This node's manager, even if its store has stopped.
+    pub(super) fn any_manager(&self) -> Result<Manager> {
+        self.inside()?.manager().ok_or_else(Error::not_manager)
+    }
+
+    /// The store, and what each manager has of it. It needs no leader.
+    pub async fn store(&self) -> Result<StoreInfo> {
+        survey(&self.any_manager()?).await
+    }
+
+    /// The key that opens backups and the state in etcd.
+    pub fn store_key(&self) -> Result<String> {
+        let store = self.any_manager()?.store;
+        let known = store.description().etcd.as_ref().map(|access| access.key.clone());
+        Ok(known.map_or_else(|| StoreKey::of(&store.read()), Ok)?.reveal())
+    }
+
+    /// Moves the state to another store, and waits until all managers work with that. With `dry_run` they only check that
+    /// they could.
+    pub async fn move_store(&self, to: StoreSpec, dry_run: bool) -> Result<StoreInfo> {
+        let manager = self.shared_manager()?;
+        let old = manager.store.description().clone();
+        let wanted = if to.is_embedded() { EMBEDDED.to_owned() } else { to.url.clone() };
+        let outcome = manager.write(Request::MoveStore { to, dry_run }).await;
+        drop(manager);
+        let has_moved = |store: &StoreInfo| store.generation > old.generation;
+        match outcome {
+            Ok(_) if dry_run => return self.store().await,
+            Ok(_) => {}
+            // The leader starts again after a move, and that may cut off its answer.
+            Err(error) if !dry_run && matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Internal) => {
+                let message = format!("{error}. `gantry swarm store inspect` says where the state is");
+                let store =
+                    self.await_store(DOUBT, has_moved).await.map_err(|_| Error { message, ..error })?;
+                if store.url != wanted {
+                    return Err(Error::precondition(format!(
+                        "another move has taken the state to {}",
+                        store.url
+                    )));
+                }
+            }
+            Err(error) => return Err(error),
+        }
+        let is_done = |store: &StoreInfo| {
+            has_moved(store) && store.works() && store.managers.iter().all(|manager| manager.error.is_empty())
+        };
+        let store = self.await_store(SWITCH, is_done).await.map_err(|store| {
+            let late = store.managers.iter().filter(|manager| !manager.error.is_empty());
+            let late: String =
+                late.map(|manager| format!("; {}: {}", manager.hostname, manager.error)).collect();
+            Error::unavailable(format!("the state has moved, but not all managers work with it yet{late}"))
+        })?;
+        old.uproot().await;
+        Ok(store)
+    }
+
+    /// Waits until the store is as wanted. The error is what was seen last.
+    async fn await_store(
+        &self,
+        limit: Duration,
+        is_wanted: impl Fn(&StoreInfo) -> bool,
+    ) -> Result<StoreInfo, StoreInfo> {
+        let begun = Instant::now();
+        loop {
+            match self.store().await.unwrap_or_default() {
+                store if is_wanted(&store) => return Ok(store),
+                store if begun.elapsed() > limit => return Err(store),
+                _ => tokio::time::sleep(Duration::from_millis(50)).await,
+            }
+        }
+    }
+}

@@ -1,0 +1,393 @@
+//! The client of etcd. It uses one member at a time, and takes the next one when that fails. So every call may be repeated.
+
+use super::proto::auth_client::AuthClient;
+use super::proto::compare::{Expected, Target};
+use super::proto::kv_client::KvClient;
+use super::proto::lease_client::LeaseClient;
+use super::proto::request_op::Request as Op;
+use super::proto::watch_client::WatchClient;
+use super::proto::{
+    AuthenticateRequest, Compare, DeleteRangeRequest, Event, KeyValue, LeaseGrantRequest, LeaseId,
+    PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest,
+    WatchResponse,
+};
+use super::tls;
+use crate::error::{Error, Result, chain};
+use crate::rpc::dial::LARGEST_MESSAGE;
+use crate::rpc::status::{cause_of, is_transport};
+use crate::store::spec::{Address, StoreSpec};
+use futures_util::stream::{self, StreamExt};
+use futures_util::{TryFutureExt, future};
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+use tokio_util::either::Either;
+use tokio_util::sync::CancellationToken;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Request, Status, Streaming};
+
+/// The next member is tried after this time, while the earlier attempts go on.
+const STAGGER: Duration = Duration::from_millis(100);
+/// How long a call may take, or a connection with its log-in.
+const CALL: Duration = Duration::from_secs(5);
+/// For how long failed calls are repeated. An election in etcd takes less.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// A client. Clones share the connection.
+#[derive(Clone)]
+pub struct Client {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    spec: StoreSpec,
+    address: Address,
+    tls: Option<Arc<ClientConfig>>,
+    /// The last attempt to connect, and when it ended.
+    last: Mutex<Option<(Instant, Result<Connection>)>>,
+}
+
+/// A connection to one member.
+#[derive(Clone)]
+struct Connection {
+    /// Its place in the list of members.
+    member: usize,
+    channel: Channel,
+    token: Option<MetadataValue<Ascii>>,
+    /// Cancelled when a call has failed, so that the others do not wait for their own failure.
+    lost: CancellationToken,
+}
+
+impl Connection {
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        // A member without a majority then refuses calls and ends watches. Otherwise they would wait.
+        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        request
+    }
+
+    async fn txn(self, txn: TxnRequest) -> Result<TxnResponse, Status> {
+        let mut client = KvClient::new(self.channel.clone()).max_decoding_message_size(LARGEST_MESSAGE);
+        client.txn(self.request(txn)).await.map(tonic::Response::into_inner)
+    }
+}
+
+impl Client {
+    /// A client that connects on its first use.
+    pub fn new(spec: &StoreSpec) -> Result<Self> {
+        let address = spec.address()?.ok_or_else(|| Error::invalid("the embedded store is no etcd"))?;
+        let tls = address.tls.then(|| tls::config(spec)).transpose()?;
+        Ok(Self { shared: Arc::new(Shared { spec: spec.clone(), address, tls, last: Mutex::default() }) })
+    }
+
+    /// What all our keys begin with.
+    pub fn prefix(&self) -> &str {
+        &self.shared.address.prefix
+    }
+
+    /// Carries out `then` in one step if all conditions hold, and otherwise `otherwise`.
+    pub async fn txn(&self, when: Vec<Compare>, then: Vec<Op>, otherwise: Vec<Op>) -> Result<Answer> {
+        let wrap = |ops: Vec<Op>| ops.into_iter().map(|op| RequestOp { request: Some(op) }).collect();
+        let txn = TxnRequest { compare: when, success: wrap(then), failure: wrap(otherwise) };
+        let answer = self.call(CALL, |connection| connection.txn(txn.clone())).await?;
+        let ranges = answer.responses.into_iter().filter_map(|response| response.response_range);
+        let (mut found, mut more) = (Vec::new(), false);
+        for range in ranges {
+            found.extend(range.kvs);
+            more |= range.more;
+        }
+        let revision = answer.header.map_or(0, |header| header.revision);
+        Ok(Answer { held: answer.succeeded, revision, found, more })
+    }
+
+    /// Carries out operations in one step.
+    pub async fn run(&self, ops: Vec<Op>) -> Result<Answer> {
+        self.txn(Vec::new(), ops, Vec::new()).await
+    }
+
+    /// Follows the keys of a folder from a revision on.
+    pub async fn watch(&self, folder: &str, start_revision: i64) -> Result<Watch> {
+        let create = WatchCreateRequest { key: folder.to_owned(), range_end: end_of(folder), start_revision };
+        let open = |connection: Connection| {
+            let first = WatchRequest { create_request: Some(create.clone()) };
+            let request = connection.request(stream::iter([first]).chain(stream::pending()));
+            async move {
+                let mut client =
+                    WatchClient::new(connection.channel).max_decoding_message_size(LARGEST_MESSAGE);
+                Ok(Watch { answers: client.watch(request).await?.into_inner(), lost: connection.lost })
+            }
+        };
+        self.call(CALL, open).await
+    }
+
+    /// Makes a lease that lasts at least this long.
+    pub async fn grant(&self, life: Duration) -> Result<i64> {
+        let ttl = life.as_secs_f64().ceil() as i64;
+        let grant = |connection: Connection| async move {
+            let request = connection.request(LeaseGrantRequest { ttl });
+            Ok(LeaseClient::new(connection.channel).lease_grant(request).await?.into_inner().id)
+        };
+        self.call(CALL, grant).await
+    }
+
+    /// Renews a lease. Returns from when on its new life counts, or `None` if it has run out. A member that takes longer than
+    /// `limit` is given up.
+    pub async fn renew(&self, id: i64, limit: Duration) -> Result<Option<Instant>> {
+        let renew = |connection: Connection| async move {
+            let (sent, request) = (Instant::now(), connection.request(stream::iter([LeaseId { id }])));
+            let mut answers =
+                LeaseClient::new(connection.channel).lease_keep_alive(request).await?.into_inner();
+            let answer =
+                answers.message().await?.ok_or_else(|| Status::unavailable("it does not renew leases"))?;
+            // A stream that is dropped before its end is reset, and etcd logs that.
+            answers.message().await?;
+            Ok((answer.ttl > 0).then_some(sent))
+        };
+        self.call(limit, renew).await
+    }
+
+    /// Ends a lease, and so deletes its keys.
+    pub async fn revoke(&self, id: i64) -> Result<()> {
+        let revoke = |connection: Connection| async move {
+            let request = connection.request(LeaseId { id });
+            LeaseClient::new(connection.channel).lease_revoke(request).await.map(drop)
+        };
+        self.call(CALL, revoke).await
+    }
+
+    async fn call<T, F>(&self, limit: Duration, ask: impl Fn(Connection) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let begun = Instant::now();
+        loop {
+            let error = match self.connection().await {
+                Ok(connection) => {
+                    let (lost, member) = (connection.lost.clone(), self.name(connection.member));
+                    let why = match lost
+                        .run_until_cancelled(tokio::time::timeout(limit, ask(connection)))
+                        .await
+                    {
+                        Some(Ok(Ok(answer))) => return Ok(answer),
+                        Some(Ok(Err(status))) if !may_pass(&status) => return Err(refusal(&member, &status)),
+                        Some(Ok(Err(status))) => reason(&status),
+                        Some(Err(_)) | None => "no answer in time".to_owned(),
+                    };
+                    lost.cancel();
+                    waiting(&[(member, why)])
+                }
+                Err(error) => error,
+            };
+            if begun.elapsed() > PATIENCE {
+                return Err(error);
+            }
+            tokio::time::sleep(STAGGER / 2).await;
+        }
+    }
+
+    fn name(&self, member: usize) -> String {
+        let (host, port) = &self.shared.address.members[member];
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
+    /// The present connection, or one to the first member that works. Callers that wait meanwhile share the outcome.
+    async fn connection(&self) -> Result<Connection> {
+        let asked = Instant::now();
+        let mut last = self.shared.last.lock().await;
+        let first = match &*last {
+            Some((_, Ok(connection))) if !connection.lost.is_cancelled() => return Ok(connection.clone()),
+            Some((ended, Err(error))) if *ended + STAGGER > asked => return Err(error.clone()),
+            Some((_, Ok(connection))) => connection.member + 1,
+            _ => 0,
+        };
+        let count = self.shared.address.members.len();
+        let attempt = |turn: usize| async move {
+            let member = (first + turn) % count;
+            tokio::time::sleep(STAGGER * u32::try_from(turn).unwrap_or(u32::MAX)).await;
+            let tried = tokio::time::timeout(CALL, self.connect(member)).await;
+            tried
+                .unwrap_or_else(|_| Err("no answer in time".to_owned()))
+                .map_err(|why| (self.name(member), why))
+        };
+        let mut attempts: stream::FuturesUnordered<_> = (0..count).map(attempt).collect();
+        let mut failures = Vec::new();
+        let made = loop {
+            match attempts.next().await {
+                Some(Ok(connection)) => break Ok(connection),
+                Some(Err(failure)) => failures.push(failure),
+                None => {
+                    failures.sort();
+                    break Err(waiting(&failures));
+                }
+            }
+        };
+        *last = Some((Instant::now(), made.clone()));
+        made
+    }
+
+    /// Connects to a member, and checks that it has a majority and lets us read.
+    async fn connect(&self, member: usize) -> Result<Connection, String> {
+        let Shared { spec, address, tls, .. } = &*self.shared;
+        let ((host, port), tls) = (address.members[member].clone(), tls.clone());
+        let stream = open(host, port, tls).await.map_err(|e| chain(&e))?;
+        // The channel must not connect again by itself, because another member may be the better choice then.
+        let mut stream = Some(TokioIo::new(stream));
+        let once = tower::service_fn(move |_| {
+            future::ready(stream.take().ok_or(io::Error::other("connection lost")))
+        });
+        let endpoint =
+            Endpoint::from_shared(format!("http://{}", self.name(member))).map_err(|e| chain(&e))?;
+        let channel = endpoint.connect_with_connector(once).await.map_err(|e| chain(&e))?;
+        let mut connection = Connection { member, channel, token: None, lost: CancellationToken::new() };
+        if !spec.user.is_empty() {
+            let login = AuthenticateRequest { name: spec.user.clone(), password: spec.password.clone() };
+            let mut client = AuthClient::new(connection.channel.clone());
+            let answer =
+                client.authenticate(connection.request(login)).map_err(|status| reason(&status)).await?;
+            connection.token = answer.into_inner().token.parse().ok();
+        }
+        let probe = RequestOp { request: Some(get(&format!("{}/", address.prefix))) };
+        match connection.clone().txn(TxnRequest { success: vec![probe], ..TxnRequest::default() }).await {
+            Ok(_) => Ok(connection),
+            Err(status) if address.tls || status.message().starts_with(ITS_OWN) => Err(reason(&status)),
+            Err(status) => Err(format!("{} (does it expect TLS? see --store-cacert)", reason(&status))),
+        }
+    }
+}
+
+type Stream = Either<TcpStream, tokio_rustls::client::TlsStream<TcpStream>>;
+
+async fn open(host: String, port: u16, tls: Option<Arc<ClientConfig>>) -> io::Result<Stream> {
+    let stream = TcpStream::connect((host.as_str(), port)).await?;
+    stream.set_nodelay(true)?;
+    let Some(config) = tls else { return Ok(Either::Left(stream)) };
+    let name = ServerName::try_from(host).map_err(io::Error::other)?;
+    let shaken = tokio_rustls::TlsConnector::from(config).connect(name, stream).await;
+    shaken.map(Either::Right).map_err(|e| io::Error::other(format!("TLS handshake: {e}")))
+}
+
+/// How etcd's own errors begin.
+const ITS_OWN: &str = "etcdserver: ";
+
+/// Whether another attempt may succeed, at another member or with another token.
+fn may_pass(status: &Status) -> bool {
+    let texts = ["too many requests", "revision of auth store is old"];
+    is_transport(status)
+        || status.code() == Code::Unauthenticated
+        || texts.iter().any(|t| status.message().contains(t))
+}
+
+fn reason(status: &Status) -> String {
+    match status.message().strip_prefix(ITS_OWN) {
+        Some("no leader") => "it has no majority".to_owned(),
+        Some(text) => text.to_owned(),
+        None => cause_of(status),
+    }
+}
+
+fn waiting(failures: &[(String, String)]) -> Error {
+    let each: Vec<String> = failures.iter().map(|(member, why)| format!("{member}: {why}")).collect();
+    Error::unavailable(format!("waiting for etcd ({})", each.join("; ")))
+}
+
+fn refusal(member: &str, status: &Status) -> Error {
+    if status.message().contains("database space exceeded") {
+        return Error::internal(
+            "waiting for room in etcd: its quota is used up, so it takes no writes. `etcdctl compact`, `etcdctl defrag` and \
+             `etcdctl alarm disarm` make room; --auto-compaction-retention keeps it. `gantry swarm repair --store embedded` \
+             goes on without etcd",
+        );
+    }
+    if status.code() == Code::OutOfRange {
+        return waiting(&[(member.to_owned(), reason(status))]);
+    }
+    Error::internal(format!("etcd at {member} refuses: {}", reason(status)))
+}
+
+/// The outcome of a transaction.
+pub struct Answer {
+    /// Whether its conditions held.
+    pub held: bool,
+    /// The revision after it.
+    pub revision: i64,
+    /// What its reads found.
+    pub found: Vec<KeyValue>,
+    /// Whether a read stopped at its limit.
+    pub more: bool,
+}
+
+/// Changes of keys, in the order of their revisions.
+pub struct Watch {
+    answers: Streaming<WatchResponse>,
+    lost: CancellationToken,
+}
+
+impl Watch {
+    /// The next changes, or why there will be none. Nothing is lost if this is cancelled.
+    pub async fn next(&mut self) -> Result<Vec<Event>, String> {
+        let why = match self.lost.run_until_cancelled(self.answers.message()).await {
+            Some(Ok(Some(answer))) if !answer.canceled => return Ok(answer.events),
+            Some(Ok(Some(answer))) if answer.compact_revision > 0 => {
+                return Err("the history is compacted".into());
+            }
+            Some(Ok(Some(answer))) => answer.cancel_reason,
+            Some(Err(status)) => reason(&status),
+            Some(Ok(None)) | None => "the connection has ended".to_owned(),
+        };
+        self.lost.cancel();
+        Err(why)
+    }
+}
+
+/// The first key after all those of a folder, whose name ends with a slash.
+pub fn end_of(folder: &str) -> String {
+    format!("{}0", folder.strip_suffix('/').unwrap_or(folder))
+}
+
+/// Reads a key.
+pub fn get(key: &str) -> Op {
+    range(key, "", 0, 0)
+}
+
+/// Reads the keys from one up to another, as they were at a revision. 0 is no limit, and the newest revision.
+pub fn range(from: &str, to: &str, limit: i64, revision: i64) -> Op {
+    Op::RequestRange(RangeRequest { key: from.to_owned(), range_end: to.to_owned(), limit, revision })
+}
+
+/// Writes a key. It ends with its lease, unless that is 0.
+pub fn put(key: &str, value: impl Into<Vec<u8>>, lease: i64) -> Op {
+    Op::RequestPut(PutRequest { key: key.to_owned(), value: value.into(), lease })
+}
+
+/// Deletes the keys from one up to another, or only the first if `to` is empty.
+pub fn delete(from: &str, to: &str) -> Op {
+    Op::RequestDeleteRange(DeleteRangeRequest { key: from.to_owned(), range_end: to.to_owned() })
+}
+
+fn compare(key: &str, target: Target, expected: Expected) -> Compare {
+    Compare { target: target.into(), key: key.to_owned(), expected: Some(expected) }
+}
+
+/// The key must not exist.
+pub fn absent(key: &str) -> Compare {
+    compare(key, Target::Create, Expected::CreateRevision(0))
+}
+
+/// The key must have this value.
+pub fn holds(key: &str, value: impl Into<Vec<u8>>) -> Compare {
+    compare(key, Target::Value, Expected::Value(value.into()))
+}
+
+/// The key must have this lease.
+pub fn leased(key: &str, lease: i64) -> Compare {
+    compare(key, Target::Lease, Expected::Lease(lease))
+}

@@ -1,0 +1,55 @@
+//! A manager's lease in etcd, and the notes that end with it: that it runs, that it leads, that nobody may write.
+
+use super::client::{absent, delete, leased, put};
+use super::tree::Note;
+use super::{Lease, Part, Shared};
+use crate::error::Result;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Keeps the lease and the notes as they should be.
+pub async fn run(shared: Arc<Shared>) {
+    loop {
+        let outcome = beat(&shared).await;
+        shared.report(Part::Lease, outcome.err());
+        if shared.elected().is_some() {
+            shared.change(|view| view.led = Instant::now());
+        }
+        drop(tokio::time::timeout(shared.timing.raft_heartbeat, shared.news.notified()).await);
+    }
+}
+
+async fn beat(shared: &Shared) -> Result<()> {
+    let (tree, life) = (&shared.tree, shared.lease_life());
+    let known = shared.view().lease;
+    let lease = match known {
+        // A member that is silent must leave the time to ask another.
+        Some(Lease { id, .. }) => tree.client.renew(id, life / 3).await?.map(|since| Lease { id, since }),
+        None => Some(Lease { since: Instant::now(), id: tree.client.grant(life).await? }),
+    };
+    shared.change(|view| view.lease = lease);
+    let Some(Lease { id: lease, .. }) = lease else {
+        shared.news.notify_one();
+        return Ok(());
+    };
+    let present = Note::Present(shared.id.clone());
+    for note in [present, Note::Halt, Note::Leader] {
+        let (holder, is_wanted) = {
+            let view = shared.view();
+            let is_wanted = match note {
+                Note::Leader => view.may_lead(&shared.id),
+                Note::Halt => view.knows_more,
+                _ => true,
+            };
+            (view.notes.get(&note).map(|found| found.lease), is_wanted)
+        };
+        let key = tree.note(&note);
+        let (when, then) = match holder {
+            None if is_wanted => (absent(&key), put(&key, shared.id.as_str(), lease)),
+            Some(holder) if holder == lease && !is_wanted => (leased(&key, lease), delete(&key, "")),
+            _ => continue,
+        };
+        tree.client.txn(vec![when], vec![then], Vec::new()).await?;
+    }
+    Ok(())
+}

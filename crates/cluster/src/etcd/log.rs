@@ -1,0 +1,224 @@
+//! The one task that changes a manager's replica. It follows the log in etcd, and appends to it while the manager leads.
+
+use super::client::Watch;
+use super::proto::Event;
+use super::proto::event::Kind;
+use super::replica::{Entry, Record, Replica};
+use super::tree::{self, Live, Note, Overview, Saved};
+use super::{Part, Shared};
+use crate::error::{Error, ErrorKind, Result};
+use crate::store::ProposeError;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+
+/// Proposals in one record.
+const GROUP: usize = 1024;
+/// Pause before etcd is read anew.
+const AGAIN: Duration = Duration::from_millis(50);
+/// The same after a failure, and between attempts to write to an etcd that has refused.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// An entry that waits for its place in the log.
+pub struct Proposal {
+    /// The entry.
+    pub entry: Entry,
+    /// Gets its index.
+    pub answer: oneshot::Sender<Result<u64, ProposeError>>,
+}
+
+struct Log {
+    shared: Arc<Shared>,
+    proposals: mpsc::UnboundedReceiver<Proposal>,
+    /// The size of the records that this task has seen since the last snapshot.
+    unsaved: usize,
+    /// The snapshot that is being written.
+    saving: JoinSet<()>,
+}
+
+/// Follows and appends, for ever.
+pub async fn run(shared: Arc<Shared>, proposals: mpsc::UnboundedReceiver<Proposal>) {
+    let mut log = Log { shared, proposals, unsaved: 0, saving: JoinSet::new() };
+    loop {
+        let pause = match log.read_anew().await {
+            Ok(watch) => {
+                log.shared.report(Part::Reading, None);
+                let why = log.follow(watch).await;
+                tracing::debug!(why, "reading etcd anew");
+                AGAIN
+            }
+            Err(error) => {
+                log.shared.report(Part::Reading, Some(error));
+                RETRY
+            }
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+impl Log {
+    /// Brings the replica to the present revision, so that it does not matter how much history etcd has kept.
+    async fn read_anew(&mut self) -> Result<Watch> {
+        let shared = &self.shared;
+        let read = async {
+            let overview = shared.tree.overview().await?;
+            Ok((self.replica_at(&overview).await?, overview))
+        };
+        let read: Result<_> = read.await;
+        let (replica, Overview { revision, notes, .. }) = read.map_err(|error| {
+            if error.kind == ErrorKind::Unavailable {
+                return error;
+            }
+            shared.change(|view| view.is_sound = false);
+            Error { message: format!("{error}. This manager waits for `gantry swarm repair`, or for `gantry swarm store move` if another one leads"), ..error }
+        })?;
+        shared.publish(replica);
+        shared.change(|view| {
+            (view.is_sound, view.was_sound, view.knows_more) = (true, true, false);
+            view.notes = notes.into_iter().collect();
+        });
+        shared.news.notify_one();
+        shared.tree.client.watch(&shared.tree.live(), revision + 1).await
+    }
+
+    async fn replica_at(&self, overview: &Overview) -> Result<Replica> {
+        let (tree, own) = (&self.shared.tree, self.shared.view().replica.clone());
+        let (known, there) = (own.mark.index.max(self.shared.view().seen), overview.head.index);
+        if there < known {
+            // The lease's task decides by these notes whether it has to halt the others.
+            self.shared.change(|view| {
+                (view.knows_more, view.notes) = (true, overview.notes.iter().cloned().collect())
+            });
+            return Err(Error::precondition(format!(
+                "etcd has lost the last {} changes that this manager has seen, as after a restore from a backup",
+                known - there
+            )));
+        }
+        if own.mark.index > 0 {
+            match tree.catch_up(own, overview).await {
+                Err(error) if error.kind != ErrorKind::Unavailable => {
+                    tracing::debug!(%error, "reading the snapshot")
+                }
+                done => return done,
+            }
+        }
+        tree.load_at(overview).await
+    }
+
+    /// Returns why the replica may differ from etcd now.
+    async fn follow(&mut self, mut watch: Watch) -> String {
+        let mut group = Vec::new();
+        loop {
+            let is_refused = self.shared.view().troubles.contains_key(&Part::Writing);
+            let step = tokio::select! {
+                events = watch.next() => match events {
+                    Ok(events) => self.learn(events).await.map_err(|error| error.message),
+                    Err(why) => Err(why),
+                },
+                1.. = self.proposals.recv_many(&mut group, GROUP) => self.append(std::mem::take(&mut group)).await,
+                // Otherwise the trouble would be shown until the next write.
+                () = tokio::time::sleep(RETRY), if is_refused => {
+                    let entry = Entry::Members(self.shared.view().replica.members.clone());
+                    let (answer, _waiting) = oneshot::channel();
+                    self.append(vec![Proposal { entry, answer }]).await
+                }
+            };
+            if let Err(why) = step {
+                return why;
+            }
+        }
+    }
+
+    async fn learn(&mut self, events: Vec<Event>) -> Result<()> {
+        let shared = &self.shared;
+        for event in events {
+            let is_gone = event.kind() == Kind::Delete;
+            let Some(found) = event.kv else { continue };
+            match shared.tree.classify(&found.key) {
+                Some(Live::Record(index)) if !is_gone && index > shared.view().replica.mark.index => {
+                    self.unsaved += found.value.len();
+                    let record = shared.tree.record(found, 0).await?;
+                    let mut replica = shared.view().replica.clone();
+                    replica.follow(&record)?;
+                    shared.publish(replica);
+                }
+                Some(Live::Note(Note::Saved)) if is_gone => {
+                    return Err(Error::internal("the keys are deleted"));
+                }
+                Some(Live::Note(note)) => {
+                    if note == Note::Saved {
+                        self.unsaved = 0;
+                    }
+                    shared.change(|view| {
+                        if is_gone { view.notes.remove(&note) } else { view.notes.insert(note, found) }
+                    });
+                    shared.news.notify_one();
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes all waiting proposals in one transaction. Dropping one answers it with "no leader".
+    async fn append(&mut self, mut group: Vec<Proposal>) -> Result<(), String> {
+        let shared = Arc::clone(&self.shared);
+        let Some(lease) = shared.leading_lease() else {
+            shared.report(Part::Writing, None);
+            return Ok(());
+        };
+        group.retain(|proposal| !proposal.answer.is_closed());
+        let mut replica = shared.view().replica.clone();
+        let stamp = tree::stamp().map_err(|error| error.message)?;
+        let mut record = Record { after: replica.mark, stamp, entries: Vec::new() };
+        let mut answers = Vec::new();
+        for Proposal { entry, answer } in group {
+            let outcome = replica.apply(&entry).map_err(ProposeError::Refused);
+            record.entries.extend(outcome.is_ok().then_some(entry));
+            answers.push((answer, outcome));
+        }
+        if !record.entries.is_empty() {
+            replica.mark.stamp = stamp;
+            match shared.tree.append(&record, replica.mark, lease).await {
+                Ok(Some(size)) => self.unsaved += size,
+                Ok(None) => return Err("another manager has written, or leads".into()),
+                Err(error) => {
+                    let is_final = error.kind != ErrorKind::Unavailable;
+                    for (answer, _) in answers.into_iter().filter(|_| is_final) {
+                        drop(answer.send(Err(ProposeError::Failed(error.message.clone()))));
+                    }
+                    shared.report(Part::Writing, Some(error.clone()));
+                    return Err(error.message);
+                }
+            }
+            shared.report(Part::Writing, None);
+            shared.publish(replica);
+        }
+        for (answer, outcome) in answers {
+            drop(answer.send(outcome));
+        }
+        self.save_if_due();
+        Ok(())
+    }
+
+    /// Begins a snapshot when the log is long. A large state waits for as many bytes as it has, so that snapshots are never
+    /// most of what is written.
+    fn save_if_due(&mut self) {
+        while self.saving.try_join_next().is_some() {}
+        let (view, timing) = (self.shared.view(), &self.shared.timing);
+        let Some(note) = view.notes.get(&Note::Saved).filter(|_| self.saving.is_empty()) else { return };
+        let saved: Saved = serde_json::from_slice(&note.value).unwrap_or_default();
+        let is_long = view.replica.mark.index.saturating_sub(saved.index) > timing.snapshot_every;
+        if (is_long || self.unsaved > timing.snapshot_bytes) && self.unsaved > saved.size {
+            self.unsaved = 0;
+            let (tree, replica, before) =
+                (self.shared.tree.clone(), view.replica.clone(), note.value.clone());
+            self.saving.spawn(async move {
+                if let Err(error) = tree.save(&replica, before).await {
+                    tracing::warn!(%error, "the log in etcd is not made smaller");
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,342 @@
+//! The keys of one generation in etcd.
+//!
+//! ```text
+//! PREFIX/NAME/                     NAME is that of the store key, so clusters can share a prefix
+//!   heads/GENERATION               the mark of the newest record
+//!   GENERATION/snapshot            a replica, sealed
+//!   GENERATION/parts/INDEX/…       the pieces of a snapshot or a record that is too large for one request
+//!   GENERATION/live/log/INDEX      the records after the snapshot, sealed, each under the index of its last entry
+//!   GENERATION/live/notes/…        small keys that all managers follow ([`Note`])
+//! ```
+//!
+//! A key for each object would not do: a transaction has at most 128 operations, and one plan may place ten thousand tasks.
+
+use super::Access;
+use super::client::{Answer, Client, absent, delete, end_of, get, holds, leased, put, range};
+use super::proto::KeyValue;
+use super::replica::{Mark, Record, Replica, Snapshot};
+use crate::error::{Error, ErrorKind, Result};
+use crate::identity::random;
+use crate::store::key::StoreKey;
+use crate::store::{Seed, blocking};
+use gantry_model::id::NodeId;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The largest value. etcd takes requests of 1.5 MiB unless it is told otherwise.
+const PART: usize = 512 << 10;
+/// Values in one answer.
+const PAGE: i64 = 64;
+/// The first byte of a value that only names its parts. Sealed data begins with another.
+const IN_PARTS: u8 = b'@';
+const SNAPSHOT: &str = "snapshot";
+const LIVE: &str = "live/";
+const LOG: &str = "live/log/";
+const NOTES: &str = "live/notes/";
+
+/// The small keys. All but the last two end with the lease of their writer.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Note {
+    /// The id of the manager that leads.
+    Leader,
+    /// The id of a manager that knows more than etcd. Nobody writes while it exists.
+    Halt,
+    /// This manager runs.
+    Present(NodeId),
+    /// [`Saved`] as JSON.
+    Saved,
+    /// The generation that a repair or a restore has put in the place of this one. Nobody writes any more.
+    Successor,
+}
+
+/// What the snapshot covers.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Saved {
+    /// Index of its last entry.
+    pub index: u64,
+    /// Its size in bytes.
+    pub size: usize,
+}
+
+/// What a key below `live/` is.
+pub enum Live {
+    /// The record that ends with this index.
+    Record(u64),
+    /// A small key.
+    Note(Note),
+}
+
+/// The small keys of a generation at one revision.
+pub struct Overview {
+    /// The revision.
+    pub revision: i64,
+    /// The end of the log.
+    pub head: Mark,
+    /// The notes.
+    pub notes: Vec<(Note, KeyValue)>,
+}
+
+impl Overview {
+    /// A manager that runs, if there is one.
+    pub fn present(&self) -> Option<&NodeId> {
+        self.notes.iter().find_map(|(note, _)| if let Note::Present(id) = note { Some(id) } else { None })
+    }
+}
+
+/// One generation in etcd. Clones share the connection.
+#[derive(Clone)]
+pub struct Tree {
+    /// The client.
+    pub client: Client,
+    /// Seals the values.
+    pub key: StoreKey,
+    generation: u64,
+    /// `PREFIX/NAME/`
+    cluster: String,
+}
+
+fn number(index: u64) -> String {
+    format!("{index:020}")
+}
+
+fn text_of(mark: Mark) -> String {
+    format!("{} {}", mark.index, mark.stamp)
+}
+
+fn mark_of(head: &KeyValue) -> Option<Mark> {
+    let (index, stamp) = str::from_utf8(&head.value).ok()?.split_once(' ')?;
+    Some(Mark { index: index.parse().ok()?, stamp: stamp.parse().ok()? })
+}
+
+/// A random number.
+pub fn stamp() -> Result<u64> {
+    random().map(u64::from_le_bytes).map_err(|e| Error::trouble("stamp a record", &e))
+}
+
+impl Tree {
+    /// The keys of a generation. Nothing is asked yet.
+    pub fn new(access: &Access, generation: u64) -> Result<Self> {
+        let client = Client::new(&access.spec)?;
+        let cluster = format!("{}/{}/", client.prefix(), access.key.name());
+        Ok(Self { client, key: access.key.clone(), generation, cluster })
+    }
+
+    /// The newest generation that ever had a leader. A move that was interrupted leaves one that had none.
+    pub async fn newest(access: &Access) -> Result<Option<Self>> {
+        let tree = Self::new(access, 0)?;
+        let heads = format!("{}heads/", tree.cluster);
+        let found = tree.client.run(vec![range(&heads, &end_of(&heads), 0, 0)]).await?.found;
+        let used = |head: &KeyValue| {
+            let generation = head.key.strip_prefix(&heads)?.parse().ok()?;
+            (mark_of(head)?.index > generation).then_some(generation)
+        };
+        let newest = found.iter().filter_map(used).max();
+        Ok(newest.map(|generation| Self { generation, ..tree }))
+    }
+
+    /// The whole key for a name in this generation.
+    pub fn path(&self, name: &str) -> String {
+        format!("{}{}/{name}", self.cluster, self.generation)
+    }
+
+    fn head(&self) -> String {
+        format!("{}heads/{}", self.cluster, self.generation)
+    }
+
+    /// The folder that managers watch.
+    pub fn live(&self) -> String {
+        self.path(LIVE)
+    }
+
+    /// The key of a note.
+    pub fn note(&self, note: &Note) -> String {
+        self.path(&match note {
+            Note::Leader => format!("{NOTES}leader"),
+            Note::Halt => format!("{NOTES}halt"),
+            Note::Saved => format!("{NOTES}saved"),
+            Note::Successor => format!("{NOTES}successor"),
+            Note::Present(id) => format!("{NOTES}present/{id}"),
+        })
+    }
+
+    /// What a key is; `None` for those of newer releases.
+    pub fn classify(&self, key: &str) -> Option<Live> {
+        let name = key.strip_prefix(&self.path(""))?;
+        if let Some(index) = name.strip_prefix(LOG) {
+            return index.parse().ok().map(Live::Record);
+        }
+        Some(Live::Note(match name.strip_prefix(NOTES)? {
+            "leader" => Note::Leader,
+            "halt" => Note::Halt,
+            "saved" => Note::Saved,
+            "successor" => Note::Successor,
+            other => Note::Present(NodeId::parse(other.strip_prefix("present/")?).ok()?),
+        }))
+    }
+
+    /// The name under which a value is sealed.
+    fn sealed_as(&self, name: &str) -> String {
+        format!("{}/{name}", self.generation)
+    }
+
+    /// Checks that we may write, with a key that ends by itself.
+    pub async fn check(&self) -> Result<()> {
+        let lease = self.client.grant(Duration::from_secs(5)).await?;
+        self.client.run(vec![put(&format!("{}checks/{lease}", self.cluster), "", lease)]).await?;
+        self.client.revoke(lease).await
+    }
+
+    /// Writes the beginning of the generation.
+    pub async fn plant(&self, seed: &Seed) -> Result<()> {
+        let replica = Replica::first(seed);
+        let mut ops = self.stage_snapshot(&replica).await?;
+        ops.push(put(&self.head(), text_of(replica.mark), 0));
+        // If the head exists, an earlier attempt of this call has written it.
+        self.client.txn(vec![absent(&self.head())], ops, Vec::new()).await.map(drop)
+    }
+
+    /// Ends all writes to the generation, whoever leads it. One that is deleted gets no key.
+    pub async fn supersede(&self, by: u64) -> Result<()> {
+        let note = put(&self.note(&Note::Successor), by.to_string(), 0);
+        self.client.txn(vec![absent(&self.head())], Vec::new(), vec![note]).await.map(drop)
+    }
+
+    /// Deletes the generation.
+    pub async fn remove(&self) -> Result<()> {
+        let all = self.path("");
+        self.client.run(vec![delete(&self.head(), ""), delete(&all, &end_of(&all))]).await.map(drop)
+    }
+
+    /// Reads the head and the notes.
+    pub async fn overview(&self) -> Result<Overview> {
+        let notes = self.path(NOTES);
+        let Answer { revision, found, .. } =
+            self.client.run(vec![get(&self.head()), range(&notes, &end_of(&notes), 0, 0)]).await?;
+        let head =
+            found.first().filter(|first| first.key == self.head()).and_then(mark_of).ok_or_else(|| {
+                Error::precondition(format!("etcd has lost the swarm: there is no key {}", self.head()))
+            })?;
+        let note = |found: KeyValue| match self.classify(&found.key)? {
+            Live::Note(note) => Some((note, found)),
+            Live::Record(_) => None,
+        };
+        Ok(Overview { revision, head, notes: found.into_iter().filter_map(note).collect() })
+    }
+
+    /// Reads the newest state.
+    pub async fn load(&self) -> Result<Replica> {
+        self.load_at(&self.overview().await?).await
+    }
+
+    /// Reads the state at a revision.
+    pub async fn load_at(&self, overview: &Overview) -> Result<Replica> {
+        let found = self.client.run(vec![range(&self.path(SNAPSHOT), "", 0, overview.revision)]).await?.found;
+        let value = found.into_iter().next().ok_or_else(|| self.missing(SNAPSHOT))?.value;
+        let (sealed, key, name) =
+            (self.whole(value, overview.revision).await?, self.key.clone(), self.sealed_as(SNAPSHOT));
+        let snapshot: Snapshot = blocking(move || key.unseal(&name, &sealed)).await?;
+        self.catch_up(snapshot.into(), overview).await
+    }
+
+    /// Applies the records that follow a replica, up to a revision.
+    pub async fn catch_up(&self, mut replica: Replica, overview: &Overview) -> Result<Replica> {
+        let end = end_of(&self.path(LOG));
+        while replica.mark != overview.head {
+            let next = format!("{LOG}{}", number(replica.mark.index + 1));
+            let page = self.client.run(vec![range(&self.path(&next), &end, PAGE, overview.revision)]).await?;
+            if page.found.is_empty() {
+                return Err(self.missing(&next));
+            }
+            for found in page.found {
+                replica.follow(&self.record(found, overview.revision).await?)?;
+            }
+        }
+        Ok(replica)
+    }
+
+    fn missing(&self, name: &str) -> Error {
+        Error::internal(format!("read the swarm's state from etcd: there is no key {}", self.path(name)))
+    }
+
+    /// The record of a key. Its parts are read at a revision, or at the newest for 0.
+    pub async fn record(&self, found: KeyValue, revision: i64) -> Result<Record> {
+        let name = found.key.strip_prefix(&self.path("")).unwrap_or_default();
+        self.key.unseal(&self.sealed_as(name), &self.whole(found.value, revision).await?)
+    }
+
+    /// Appends a record if the log still ends before it, and this lease leads. Returns its size if it is in the log.
+    pub async fn append(&self, record: &Record, end: Mark, lease: i64) -> Result<Option<usize>> {
+        let name = format!("{LOG}{}", number(end.index));
+        let sealed = self.key.seal(&self.sealed_as(&name), record)?;
+        let (size, head) = (sealed.len(), self.head());
+        let when = vec![
+            holds(&head, text_of(record.after)),
+            leased(&self.note(&Note::Leader), lease),
+            absent(&self.note(&Note::Halt)),
+            absent(&self.note(&Note::Successor)),
+        ];
+        let then = vec![
+            put(&self.path(&name), self.stage(sealed, end.index).await?, 0),
+            put(&head, text_of(end), 0),
+        ];
+        let answer = self.client.txn(when, then, vec![get(&head)]).await?;
+        // An earlier attempt may have arrived, although its answer did not.
+        Ok((answer.held || answer.found.first().and_then(mark_of) == Some(end)).then_some(size))
+    }
+
+    /// Replaces the snapshot that the note `before` describes, and deletes what the new one covers.
+    pub async fn save(&self, replica: &Replica, before: Vec<u8>) -> Result<()> {
+        let index = replica.mark.index;
+        let mut ops = self.stage_snapshot(replica).await?;
+        ops.push(delete(&self.path(LOG), &self.path(&format!("{LOG}{}", number(index + 1)))));
+        // This includes the parts that a dead leader has left.
+        ops.push(delete(&self.path("parts/"), &self.path(&format!("parts/{}", number(index)))));
+        self.client.txn(vec![holds(&self.note(&Note::Saved), before)], ops, Vec::new()).await.map(drop)
+    }
+
+    /// Writes the parts of a snapshot. Returns the operations that make it count.
+    async fn stage_snapshot(&self, replica: &Replica) -> Result<Vec<super::proto::request_op::Request>> {
+        let (key, name, snapshot) = (self.key.clone(), self.sealed_as(SNAPSHOT), replica.snapshot());
+        let sealed = blocking(move || key.seal(&name, &snapshot)).await?;
+        let saved = Saved { index: replica.mark.index, size: sealed.len() };
+        let note = serde_json::to_vec(&saved).map_err(|e| Error::trouble("describe a snapshot", &e))?;
+        let value = self.stage(sealed, saved.index).await?;
+        Ok(vec![put(&self.path(SNAPSHOT), value, 0), put(&self.note(&Note::Saved), note, 0)])
+    }
+
+    /// The value for sealed data: the data itself, or the name of its parts, which are written now.
+    async fn stage(&self, sealed: Vec<u8>, index: u64) -> Result<Vec<u8>> {
+        if sealed.len() <= PART {
+            return Ok(sealed);
+        }
+        let folder = format!("parts/{}/{}/", number(index), stamp()?);
+        let all = self.path(&folder);
+        for (place, part) in sealed.chunks(PART).enumerate() {
+            if let Err(error) = self.client.run(vec![put(&format!("{all}{place:08}"), part, 0)]).await {
+                // An etcd that is full still deletes. Otherwise the next snapshot does it.
+                if error.kind != ErrorKind::Unavailable {
+                    drop(self.client.run(vec![delete(&all, &end_of(&all))]).await);
+                }
+                return Err(error);
+            }
+        }
+        Ok([&[IN_PARTS], folder.as_bytes()].concat())
+    }
+
+    /// The sealed data of a value. The seal shows whether a part is missing.
+    async fn whole(&self, value: Vec<u8>, revision: i64) -> Result<Vec<u8>> {
+        let Some((&IN_PARTS, folder)) = value.split_first() else { return Ok(value) };
+        let mut from = self.path(&String::from_utf8_lossy(folder));
+        let (end, mut sealed) = (end_of(&from), Vec::new());
+        loop {
+            let page = self.client.run(vec![range(&from, &end, PAGE / 8, revision)]).await?;
+            for part in page.found {
+                sealed.extend(part.value);
+                from = part.key + "\0";
+            }
+            if !page.more {
+                return Ok(sealed);
+            }
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Managers tell each other which store they have, and how much of it. That needs no leader.
+
+use super::Manager;
+use crate::config::RemoteManager;
+use crate::error::{Error, Result};
+use crate::proto::Empty;
+use crate::rpc::status::error_of;
+use crate::store::Knowledge;
+use crate::store::shelf::Description;
+use futures_util::stream::{FuturesUnordered, Stream};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How long a manager may take to answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Where a manager stands.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Standing {
+    /// Its store.
+    pub store: Description,
+    /// How much it knows of it.
+    pub knowledge: Knowledge,
+    /// Whether it leads.
+    pub leads: bool,
+    /// What is wrong with its store.
+    pub trouble: Option<String>,
+}
+
+impl Manager {
+    /// Where this manager stands.
+    pub fn standing(&self) -> Standing {
+        let store = &self.store;
+        Standing {
+            store: store.description().clone(),
+            knowledge: store.knowledge(),
+            leads: store.leads(),
+            trouble: store.stopped().or_else(|| store.trouble()),
+        }
+    }
+
+    /// Where these managers stand, in the order of their answers.
+    pub fn standings(
+        &self,
+        managers: impl IntoIterator<Item = RemoteManager>,
+    ) -> impl Stream<Item = (RemoteManager, Result<Standing>)> + Unpin {
+        let ask = |other: RemoteManager| async move {
+            let standing = self.standing_of(&other).await;
+            (other, standing)
+        };
+        managers.into_iter().map(ask).collect::<FuturesUnordered<_>>()
+    }
+
+    async fn standing_of(&self, other: &RemoteManager) -> Result<Standing> {
+        if other.node_id == *self.store.id() {
+            return Ok(self.standing());
+        }
+        let mut client = self.control_of(other)?;
+        let answer = tokio::time::timeout(PATIENCE, client.standing(Empty {})).await;
+        let answer =
+            answer.map_err(|_| Error::unavailable("no answer in time"))?.map_err(|s| error_of(&s).0)?;
+        serde_json::from_slice(&answer.get_ref().data).map_err(|e| Error::trouble("read the answer", &e))
+    }
+
+    /// How people know a manager: its host's name and its address.
+    pub fn name_of(&self, other: &RemoteManager) -> String {
+        let state = self.store.read();
+        let hostname = state.node(&other.node_id).map(|node| node.description.hostname.as_str());
+        format!(
+            "{} ({})",
+            hostname.filter(|name| !name.is_empty()).unwrap_or(other.node_id.as_str()),
+            other.addr
+        )
+    }
+}

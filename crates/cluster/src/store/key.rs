@@ -1,0 +1,137 @@
+//! The store key seals whatever of the state leaves the managers: the values in etcd, and backups.
+//!
+//! It follows from the key of the cluster's CA. So every cluster has one, and it is the same for the cluster's whole life.
+
+use crate::error::{Error, Result};
+use crate::identity::vault::{decrypt, encrypt};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use gantry_planner::{ClusterRecord, State};
+use ring::hmac;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::io::{self, BufWriter, Write};
+
+const PREFIX: &str = "GANTRYSTORE-1-";
+/// The first byte of sealed data. The rest is JSON, compressed with zstd and then encrypted with AES-256-GCM.
+const FORMAT: u8 = 1;
+/// Level of zstd. Each write waits for it.
+const COMPRESSION: i32 = 1;
+/// So much JSON is compressed in one step, which costs a tenth of the set-up for a stream.
+const SMALL: usize = 128 << 10;
+
+/// The store key of a cluster.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreKey([u8; 32]);
+
+fn derive(secret: &[u8], purpose: &str) -> [u8; 32] {
+    let mut key = [0; 32];
+    key.copy_from_slice(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), purpose.as_bytes()).as_ref());
+    key
+}
+
+impl StoreKey {
+    /// The key of this cluster.
+    pub fn new(record: &ClusterRecord) -> Self {
+        Self(derive(record.secrets.ca_key.as_bytes(), "gantry store key"))
+    }
+
+    /// The key of the cluster that has this state.
+    pub fn of(state: &State) -> Result<Self> {
+        let record =
+            state.cluster().ok_or_else(|| Error::precondition("this manager has no state of the swarm"))?;
+        Ok(Self::new(record))
+    }
+
+    /// Parses the output of [`StoreKey::reveal`].
+    pub fn parse(text: &str) -> Result<Self> {
+        let bytes = text.trim().strip_prefix(PREFIX).and_then(|text| STANDARD_NO_PAD.decode(text).ok());
+        bytes.and_then(|bytes| bytes.try_into().ok()).map(Self).ok_or_else(|| {
+            Error::invalid(format!("invalid store key: `gantry swarm store key` prints one, {PREFIX}…"))
+        })
+    }
+
+    /// The key as a text for people.
+    pub fn reveal(&self) -> String {
+        format!("{PREFIX}{}", STANDARD_NO_PAD.encode(self.0))
+    }
+
+    /// A name for the key that may be shown.
+    pub fn name(&self) -> String {
+        derive(&self.0, "name")[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    /// Seals a value. Each name has a key of its own. So a value can't be put in the place of another, and no key is used
+    /// for too many.
+    pub fn seal(&self, name: &str, value: &impl Serialize) -> Result<Vec<u8>> {
+        let act = || format!("seal {name}");
+        let packed = pack(value).map_err(|e| Error::trouble(act(), &e))?;
+        let mut sealed =
+            encrypt(&self.for_value(name), &[FORMAT], &packed).map_err(|e| Error::trouble(act(), &e))?;
+        sealed.insert(0, FORMAT);
+        Ok(sealed)
+    }
+
+    /// The value that was sealed under this name.
+    pub fn unseal<T: DeserializeOwned>(&self, name: &str, sealed: &[u8]) -> Result<T> {
+        let damaged = |why: &str| Error::invalid(format!("read {name}: {why}"));
+        let Some((&FORMAT, sealed)) = sealed.split_first() else {
+            return Err(damaged("it is damaged, or a newer release of Gantry wrote it"));
+        };
+        let packed = decrypt(&self.for_value(name), &[FORMAT], sealed)
+            .ok_or_else(|| damaged("it is damaged, or was sealed with another store key"))?;
+        let text = zstd::decode_all(packed.as_slice()).map_err(|e| damaged(&e.to_string()))?;
+        serde_json::from_slice(&text).map_err(|e| damaged(&e.to_string()))
+    }
+
+    fn for_value(&self, name: &str) -> [u8; 32] {
+        derive(&self.0, &format!("value {name}"))
+    }
+}
+
+/// A value as compressed JSON. The text of a large one is never whole in memory.
+fn pack(value: &impl Serialize) -> io::Result<Vec<u8>> {
+    let mut text = BufWriter::with_capacity(SMALL, Stream(None));
+    serde_json::to_writer(&mut text, value)?;
+    let (Stream(stream), rest) = text.into_parts();
+    let rest = rest.map_err(io::Error::other)?;
+    match stream {
+        None => zstd::bulk::compress(&rest, COMPRESSION),
+        Some(mut stream) => stream.write_all(&rest).and_then(|()| stream.finish()),
+    }
+}
+
+/// A compressor that is set up when it gets its first bytes.
+struct Stream(Option<zstd::Encoder<'static, Vec<u8>>>);
+
+impl Write for Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match &mut self.0 {
+            Some(stream) => stream.write(bytes),
+            None => self.0.insert(zstd::Encoder::new(Vec::new(), COMPRESSION)?).write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_opens_only_with_its_key_and_under_its_name() {
+        let (key, other) = (StoreKey([1; 32]), StoreKey([2; 32]));
+        assert!(StoreKey::parse(&key.reveal()).is_ok_and(|parsed| parsed == key));
+        for value in [vec!["hush".to_owned()], vec!["hush".to_owned(); SMALL]] {
+            let mut sealed = key.seal("log/1", &value).expect("seal");
+            assert_eq!(key.unseal("log/1", &sealed), Ok(value));
+            assert!(key.unseal::<Vec<String>>("log/2", &sealed).is_err());
+            assert!(other.unseal::<Vec<String>>("log/1", &sealed).is_err());
+            sealed.pop();
+            assert!(key.unseal::<Vec<String>>("log/1", &sealed).is_err());
+        }
+    }
+}

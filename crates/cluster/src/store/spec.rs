@@ -1,0 +1,133 @@
+//! A store as users name it: `embedded`, or the address of an etcd with what is needed to be let in.
+
+use crate::error::{Error, Result};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::net::Ipv6Addr;
+
+/// The name of the managers' own Raft log.
+pub const EMBEDDED: &str = "embedded";
+const PORT: u16 = 2379;
+const PREFIX: &str = "/gantry";
+
+/// A store that a cluster is to use.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct StoreSpec {
+    /// `embedded`, or `etcd://HOST[:PORT],…[/PREFIX]`. `etcds://` asks for TLS even without certificates.
+    #[serde(rename = "URL")]
+    pub url: String,
+    /// The authorities that sign etcd's certificates, as PEM. If it is empty, the host's are used.
+    #[serde(rename = "CACert")]
+    pub ca_cert: String,
+    /// The managers' certificate for etcd, as PEM.
+    pub cert: String,
+    /// The key of that certificate, as PEM.
+    pub key: String,
+    /// The managers' user in etcd.
+    pub user: String,
+    /// The password of that user.
+    pub password: String,
+}
+
+impl fmt::Debug for StoreSpec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoreSpec").field("url", &self.url).finish_non_exhaustive()
+    }
+}
+
+/// Where an etcd is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Address {
+    /// Host and port of each member.
+    pub members: Vec<(String, u16)>,
+    /// What all our keys begin with, without a slash at its end.
+    pub prefix: String,
+    /// Whether connections use TLS.
+    pub tls: bool,
+}
+
+impl StoreSpec {
+    /// Whether it names the managers' own Raft log.
+    pub fn is_embedded(&self) -> bool {
+        self.url.is_empty() || self.url == EMBEDDED
+    }
+
+    /// The address of the etcd; `None` for the embedded store.
+    pub(crate) fn address(&self) -> Result<Option<Address>> {
+        if self.is_embedded() {
+            return match *self == (Self { url: self.url.clone(), ..Self::default() }) {
+                true => Ok(None),
+                false => Err(Error::invalid("the embedded store takes no certificate and no user")),
+            };
+        }
+        // The message must not repeat the password.
+        if self.url.contains('@') {
+            return Err(Error::invalid("the store's address holds a user: give it with --store-user"));
+        }
+        let invalid = |why: &str| Error::invalid(format!("invalid store {:?}: {why}", self.url));
+        let Some((scheme @ ("etcd" | "etcds"), rest)) = self.url.split_once("://") else {
+            return Err(invalid("it is neither \"embedded\" nor etcd://HOST:PORT,…[/PREFIX]"));
+        };
+        if self.cert.is_empty() != self.key.is_empty() {
+            return Err(invalid("--store-cert and --store-key belong together"));
+        }
+        if self.user.is_empty() != self.password.is_empty() {
+            return Err(invalid("a user needs a password, and a password a user"));
+        }
+        let (hosts, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        if !path.chars().all(|c| c.is_ascii_alphanumeric() || "/-_.".contains(c)) {
+            return Err(invalid(
+                "its prefix may have letters, digits and /-_. (members are HOST:PORT,HOST:PORT)",
+            ));
+        }
+        let member = |text| member(text).ok_or_else(|| invalid(&format!("{text:?} is no HOST:PORT")));
+        let prefix = Some(path.trim_end_matches('/')).filter(|path| !path.is_empty()).unwrap_or(PREFIX);
+        Ok(Some(Address {
+            members: hosts.split(',').map(member).collect::<Result<_>>()?,
+            prefix: prefix.to_owned(),
+            tls: scheme == "etcds" || !self.ca_cert.is_empty() || !self.cert.is_empty(),
+        }))
+    }
+}
+
+fn member(text: &str) -> Option<(String, u16)> {
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, port)) if !text.ends_with(']') => (host, port.parse().ok().filter(|port| *port != 0)?),
+        _ => (text, PORT),
+    };
+    if let Some(inner) = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        return inner.parse::<Ipv6Addr>().ok().map(|_| (inner.to_owned(), port));
+    }
+    let is_name = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    is_name.then(|| (host.to_owned(), port))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(url: &str) -> Result<Option<Address>> {
+        StoreSpec { url: url.into(), ..StoreSpec::default() }.address()
+    }
+
+    #[test]
+    fn an_address_has_members_and_a_prefix() {
+        assert_eq!(address("embedded"), Ok(None));
+        let members = vec![("a".into(), 2379), ("10.0.0.1".into(), 1), ("fd00::1".into(), 2379)];
+        let expected = Address { members, prefix: "/team/a".into(), tls: false };
+        assert_eq!(address("etcd://a,10.0.0.1:1,[fd00::1]/team/a/"), Ok(Some(expected)));
+        let expected = Address { members: vec![("::1".into(), 9)], prefix: "/gantry".into(), tls: true };
+        assert_eq!(address("etcds://[::1]:9/"), Ok(Some(expected)));
+    }
+
+    #[test]
+    fn a_wrong_address_is_refused_without_its_password() {
+        for url in
+            ["a:2379", "http://a", "etcd://", "etcd://a,", "etcd://a:x", "etcd://::1", "etcd://a,etcd://b"]
+        {
+            assert!(address(url).is_err_and(|error| error.message.contains(url)), "{url}");
+        }
+        assert!(address("etcd://me:hush@a").is_err_and(|error| !error.message.contains("hush")));
+    }
+}
