@@ -85,7 +85,7 @@ pub enum Error {
     #[error("invalid playground name {0:?}: 1 to 8 lower-case letters and digits")]
     BadName(String),
     /// Too few or too many nodes.
-    #[error("invalid number of nodes {0}: 1 to 50")]
+    #[error("invalid number of nodes {0}: 1 to 200")]
     BadCount(usize),
     /// There is no such node.
     #[error("playground {name:?} has no node {number}; it has {count}")]
@@ -210,7 +210,7 @@ fn check(options: &Options) -> Result<(), Error> {
     if !good {
         return Err(Error::BadName(options.name.clone()));
     }
-    if (1..=50).contains(&options.nodes) { Ok(()) } else { Err(Error::BadCount(options.nodes)) }
+    if (1..=200).contains(&options.nodes) { Ok(()) } else { Err(Error::BadCount(options.nodes)) }
 }
 
 fn build(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {

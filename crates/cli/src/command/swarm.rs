@@ -1,11 +1,15 @@
 //! `gantry swarm …`
 
+pub mod backup;
 pub mod ca;
 pub mod init;
 pub mod join;
 pub mod join_token;
 pub mod leave;
+pub mod repair;
+pub mod restore;
 pub mod settings;
+pub mod store;
 pub mod unlock;
 pub mod unlock_key;
 pub mod update;
@@ -17,6 +21,8 @@ use clap::Subcommand;
 /// Management of the cluster.
 #[derive(Debug, Subcommand)]
 pub enum Swarm {
+    /// Save the swarm's state, sealed with its store key
+    Backup(backup::Arguments),
     /// Display the root certificate of the cluster
     Ca(ca::Arguments),
     /// Initialize a swarm
@@ -27,6 +33,13 @@ pub enum Swarm {
     JoinToken(join_token::Arguments),
     /// Leave the swarm
     Leave(leave::Arguments),
+    /// Let a swarm that has lost its majority or its etcd go on, and say what may be lost
+    Repair(repair::Arguments),
+    /// Go on with the state of a backup
+    Restore(restore::Arguments),
+    /// Manage the store of the swarm's state
+    #[command(subcommand)]
+    Store(store::Store),
     /// Unlock swarm
     Unlock(unlock::Arguments),
     /// Manage the unlock key
@@ -39,11 +52,15 @@ impl Swarm {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
+            Swarm::Backup(arguments) => backup::run(arguments, context).await,
             Swarm::Ca(arguments) => ca::run(arguments, context).await,
             Swarm::Init(arguments) => init::run(arguments, context).await,
             Swarm::Join(arguments) => join::run(arguments, context).await,
             Swarm::JoinToken(arguments) => join_token::run(arguments, context).await,
             Swarm::Leave(arguments) => leave::run(arguments, context).await,
+            Swarm::Repair(arguments) => repair::run(arguments, context).await,
+            Swarm::Restore(arguments) => restore::run(arguments, context).await,
+            Swarm::Store(command) => command.run(context).await,
             Swarm::Unlock(arguments) => unlock::run(arguments, context).await,
             Swarm::UnlockKey(arguments) => unlock_key::run(arguments, context).await,
             Swarm::Update(arguments) => update::run(arguments, context).await,

@@ -3,6 +3,7 @@
 use crate::client::Call;
 use crate::command::swarm::join_token;
 use crate::command::swarm::settings::Settings;
+use crate::command::swarm::store::{Access, KEEP_THE_KEY};
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::At;
@@ -38,6 +39,11 @@ pub struct Arguments {
     /// Listen address (format: "<ip|interface>[:port]")
     #[arg(long, default_value = "0.0.0.0:2377")]
     listen_addr: String,
+    /// Where the state is kept: "embedded" (default), or etcd://HOST:PORT,…[/PREFIX]
+    #[arg(long)]
+    store: Option<String>,
+    #[command(flatten)]
+    access: Access,
     #[command(flatten)]
     settings: Settings,
 }
@@ -46,7 +52,7 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let mut spec = SwarmSpec { name: "default".to_owned(), ..SwarmSpec::default() };
     arguments.settings.apply(&mut spec)?;
-    let body = json!({
+    let mut body = json!({
         "ListenAddr": arguments.listen_addr,
         "AdvertiseAddr": arguments.advertise_addr,
         "DataPathAddr": arguments.data_path_addr,
@@ -57,6 +63,11 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         "Availability": arguments.availability,
         "Spec": spec,
     });
+    let store = arguments.access.to_option(arguments.store.as_deref())?;
+    let is_etcd = arguments.store.is_some_and(|url| url != "embedded");
+    if !store.is_null() {
+        body["GantryStore"] = store;
+    }
     let answer: Value = context.client.json(Call::post("/swarm/init").json(&body)).await?;
     let node = answer.as_str().unwrap_or_default();
     table::line(&format!("Swarm initialized: current node ({node}) is now a manager.\n"));
@@ -65,6 +76,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     table::line(
         "To add a manager to this swarm, run 'gantry swarm join-token manager' and follow the instructions.\n",
     );
+    if is_etcd {
+        table::line(&format!("{KEEP_THE_KEY} the state in etcd.\n"));
+    }
     if spec.encryption_config.auto_lock_managers {
         let key: Value = context.client.get("/swarm/unlockkey").await?;
         crate::command::swarm::unlock_key::explain(key.text("UnlockKey"));

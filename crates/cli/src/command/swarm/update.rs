@@ -22,11 +22,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let swarm: Value = context.client.get("/swarm").await?;
     let mut spec: SwarmSpec = serde_json::from_value(swarm.at("Spec").clone())
         .map_err(|source| Error::Answer { act: "read the swarm's specification".into(), source })?;
+    let was_locked = spec.encryption_config.auto_lock_managers;
     if !arguments.settings.apply(&mut spec)? {
         return Err(Error::invalid("you must provide one or more flags when using this command"));
     }
     let query = Query::new().set("version", swarm.int("Version.Index"));
     context.client.act(Call::post("/swarm/update").query(query).json(&spec)).await?;
     table::line("Swarm updated.");
+    if spec.encryption_config.auto_lock_managers && !was_locked {
+        let key: Value = context.client.get("/swarm/unlockkey").await?;
+        super::unlock_key::explain(key.text("UnlockKey"));
+    }
     Ok(())
 }

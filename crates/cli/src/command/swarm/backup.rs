@@ -1,0 +1,36 @@
+//! `gantry swarm backup`
+
+use super::store::KEEP_THE_KEY;
+use crate::backup_place::BackupPlace;
+use crate::client::{Call, frames};
+use crate::context::Context;
+use crate::error::Result;
+use crate::json::At;
+use clap::Args;
+use serde_json::Value;
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// A file, "-" for standard output, or s3://BUCKET/KEY
+    destination: String,
+    /// Do not remind of the store key
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+/// Saves the cluster's state.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let (place, client) = (BackupPlace::parse(&arguments.destination)?, &context.client);
+    place.write(frames::reader(client.send(Call::get("/gantry/store/backup")).await?)).await?;
+    let store: Value = client.get("/gantry/store").await?;
+    if !store.at("Managers").as_array().into_iter().flatten().any(|manager| manager.flag("Leader")) {
+        eprintln!(
+            "WARNING: this manager reaches no leader. The backup holds what it knows, which may be old."
+        );
+    }
+    if !arguments.quiet {
+        eprintln!("The backup is sealed. {KEEP_THE_KEY} it.");
+    }
+    Ok(())
+}

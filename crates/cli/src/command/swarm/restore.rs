@@ -1,0 +1,79 @@
+//! `gantry swarm restore`
+
+use super::repair::Consent;
+use super::store::{Access, text_of};
+use crate::backup_place::BackupPlace;
+use crate::client::Call;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use clap::Args;
+use serde_json::{Value, json};
+use std::io::Cursor;
+use std::path::PathBuf;
+use tokio::io::AsyncReadExt;
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// A backup (a file, "-" for standard input, or s3://BUCKET/KEY), or the etcd of a swarm without managers (etcd://…)
+    source: String,
+    /// File with the output of `gantry swarm store key`; a manager of the same swarm needs none
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Go on in this store: "embedded", or etcd://HOST:PORT,…[/PREFIX]
+    #[arg(long)]
+    store: Option<String>,
+    #[command(flatten)]
+    access: Access,
+    /// Advertised address of a node outside the swarm (format: "<ip|interface>[:port]")
+    #[arg(long, default_value_t)]
+    advertise_addr: String,
+    /// Its address or interface for data path traffic (format: "<ip|interface>")
+    #[arg(long, default_value_t)]
+    data_path_addr: String,
+    /// Its listen address (format: "<ip|interface>[:port]")
+    #[arg(long, default_value = "0.0.0.0:2377")]
+    listen_addr: String,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+/// Lets a cluster go on with the state of a backup.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let Arguments { source, access, .. } = &arguments;
+    let is_etcd = source.starts_with("etcd://") || source.starts_with("etcds://");
+    let (from, store, backup) = match arguments.store.as_deref() {
+        // The certificates are those of the source then.
+        Some(url @ "embedded") if is_etcd => (access.to(source)?, json!({"URL": url}), Vec::new()),
+        None if is_etcd => (access.to(source)?, Value::Null, Vec::new()),
+        url if is_etcd => (access.to(source)?, access.to_option(url)?, Vec::new()),
+        url => (Value::Null, access.to_option(url)?, read(source).await?),
+    };
+    let key = arguments.key_file.as_deref().map(text_of).transpose()?.unwrap_or_default();
+    let call = |dry_run: bool| {
+        let request = json!({
+            "Key": key,
+            "From": from,
+            "Store": store,
+            "ListenAddr": arguments.listen_addr,
+            "AdvertiseAddr": arguments.advertise_addr,
+            "DataPathAddr": arguments.data_path_addr,
+            "DryRun": dry_run,
+        });
+        let body = [format!("{request}\n").as_bytes(), &backup].concat();
+        Call::post("/gantry/store/restore").stream(Cursor::new(body), "application/octet-stream")
+    };
+    arguments.consent.carry_out(context, "restored", call).await
+}
+
+/// The whole backup. It is sent twice: for the plan, and for the restore.
+async fn read(source: &str) -> Result<Vec<u8>> {
+    let (place, mut backup) = (BackupPlace::parse(source)?, Vec::new());
+    place
+        .read()
+        .await?
+        .read_to_end(&mut backup)
+        .await
+        .map_err(Error::io(format!("read the backup {place}")))?;
+    Ok(backup)
+}
