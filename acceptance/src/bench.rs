@@ -11,6 +11,7 @@ pub mod dockerd;
 pub mod engine;
 pub mod functions;
 pub mod handover;
+pub mod hundred;
 pub mod images;
 pub mod jobs;
 pub mod memory;

@@ -9,6 +9,7 @@ pub mod bench;
 pub mod cluster;
 pub mod demo;
 pub mod docker;
+pub mod etcd;
 pub mod guest;
 pub mod http;
 pub mod image;

@@ -2,6 +2,7 @@
 //! files. All are removed on drop.
 
 use crate::docker::{Answer, Docker};
+use crate::etcd::Etcd;
 use crate::image::Image;
 use crate::restore::settings_of;
 use crate::{http, image, request, wait};
@@ -59,7 +60,15 @@ impl Setup {
         let clients: Vec<Docker> =
             playground.nodes.iter().map(|n| Docker::new(&n.socket, folder.path())).collect();
         let settings = (count > 1).then(|| settings_of(&clients[0]));
-        Nodes { playground: RefCell::new(playground), clients, folder, settings, harmed: Cell::new(false) }
+        let on_etcd = count > 1 && std::env::var("GANTRY_STORE").is_ok_and(|store| store == "etcd");
+        let etcd = on_etcd.then(|| Etcd::start(&playground.outside.to_string(), &[]));
+        let playground = RefCell::new(playground);
+        let nodes = Nodes { playground, clients, folder, settings, harmed: Cell::new(false), etcd };
+        if let Some(etcd) = nodes.etcd() {
+            nodes.cli(1).ok(&format!("swarm store move {} {}", etcd.url(), etcd.access()));
+            println!("  the state is in {}", etcd.url());
+        }
+        nodes
     }
 }
 
@@ -70,12 +79,18 @@ pub struct Nodes {
     folder: tempfile::TempDir,
     settings: Option<Value>,
     harmed: Cell<bool>,
+    etcd: Option<Etcd>,
 }
 
 impl Nodes {
     /// Starts `count` nodes of the current build. Two or more form a cluster.
     pub fn up(name: &str, count: usize) -> Self {
         Setup::new(name, count).up()
+    }
+
+    /// The etcd that has the cluster's state. `GANTRY_STORE=etcd` gives one to the cluster of any suite.
+    pub fn etcd(&self) -> Option<&Etcd> {
+        self.etcd.as_ref()
     }
 
     /// The cluster's initial settings.

@@ -34,7 +34,7 @@ const USAGE: &str = "cargo xtask COMMAND
                    runtime (its tests), oci (the conformance suite), selinux, checkpoint (with criu), systemd;
                    the whole engine with quotas and AppArmor or with SELinux: engine, engine-selinux; or parts of the names of programs or cases
   bench [NAME…]    tables with both sides from one run; names: runtime, engine, rootless, images, build, applications, network, memory,
-                   router, functions, day, jobs, resting (100 000 jobs), services, burst, plugins, planner, starts (with --count N, default 10000: containers in a row),
+                   router, functions, day, jobs, resting (100 000 jobs), services, burst, plugins, planner, cluster, hundred, starts (with --count N, default 10000: containers in a row),
                    switching (or its parts switching-pulls, switching-logs, switching-idle), syslog, s3 (or s3-pulls, s3-pushes)
   fuzz [TARGET…]   random input for what reads foreign bytes, --seconds N for each target (60)";
 
@@ -154,20 +154,32 @@ fn demo(args: &[String]) -> Outcome {
 }
 
 fn bench(args: &[String]) -> Outcome {
-    let (planner, others): (Vec<String>, Vec<String>) =
-        args.iter().cloned().partition(|name| name == "planner");
-    let of_system = if planner.is_empty() || !others.is_empty() { bench_system(&others) } else { Ok(()) };
-    let of_planner = if args.is_empty() || !planner.is_empty() { bench_planner() } else { Ok(()) };
-    of_system.and(of_planner)
+    let is_example = |name: &String| EXAMPLES.iter().any(|(bench, ..)| bench == name);
+    let others: Vec<String> = args.iter().filter(|name| !is_example(name)).cloned().collect();
+    let of_system = if args.is_empty() || !others.is_empty() { bench_system(&others) } else { Ok(()) };
+    let chosen =
+        EXAMPLES.iter().filter(|(bench, ..)| args.is_empty() || args.iter().any(|name| name == bench));
+    chosen.map(bench_example).fold(of_system, Result::and)
 }
 
-/// Ten thousand nodes and a million tasks, in memory. This needs neither root nor the executables.
-fn bench_planner() -> Outcome {
-    println!("\n## planner");
+/// A benchmark that needs no executables of Gantry: its name, and a crate's example with its arguments.
+type Example = (&'static str, &'static str, &'static [&'static str]);
+
+const EXAMPLES: [Example; 2] = [
+    // Ten thousand nodes and a million tasks, in memory.
+    ("planner", "gantry-planner", &["placements", "--", "10000", "1000000"]),
+    // Real managers on both stores, and ten thousand agents on real connections.
+    ("cluster", "gantry-cluster", &["scale", "--", "10000", "200000"]),
+];
+
+fn bench_example((name, package, example): &Example) -> Outcome {
+    println!("\n## {name}");
+    if *name == "cluster" {
+        packages::install(packages::ETCD)?;
+    }
     let mut command = cargo();
     build::Profile::Release.set_flags(&mut command, &[]);
-    command.args(["run", "--release", "--quiet", "--package", "gantry-planner", "--example", "placements"]);
-    run(command.args(["--", "10000", "1000000"]))
+    run(command.args(["run", "--release", "--quiet", "--package", package, "--example"]).args(*example))
 }
 
 fn bench_system(args: &[String]) -> Outcome {

@@ -43,6 +43,12 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "libfaketime", shown_by: &["/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"] },
 ];
 
+/// For the tests and the benchmark of the stores.
+pub const ETCD: &[Package] = &[
+    Package { name: "etcd-server", shown_by: &["/usr/bin/etcd"] },
+    Package { name: "etcd-client", shown_by: &["/usr/bin/etcdctl"] },
+];
+
 /// For `cargo xtask package`.
 pub const FOR_PACKAGES: &[Package] = &[
     Package { name: "binutils", shown_by: &["/usr/bin/strip"] },

@@ -23,6 +23,7 @@ pub fn run_all(args: &[String]) -> Outcome {
     let mut steps = Steps::default();
     let (built, suites) = steps.timed("compiling", || {
         packages::install(packages::FOR_TESTS)?;
+        packages::install(packages::ETCD)?;
         let built = build::all(build::Profile::Dev)?;
         if std::env::var_os("GANTRY_DEB").is_none() {
             package::make(&built, build::Profile::Dev)?;

@@ -2,8 +2,8 @@
 //! fail for being slow.
 
 use acceptance::bench::{
-    applications, build, burst, classes, day, engine, functions, handover, images, jobs, memory, network,
-    plugins, rootless, router, runtime, s3, services, starts, switching, syslog,
+    applications, build, burst, classes, day, engine, functions, handover, hundred, images, jobs, memory,
+    network, plugins, rootless, router, runtime, s3, services, starts, switching, syslog,
 };
 use std::process::ExitCode;
 
@@ -27,6 +27,7 @@ const ALL: &[Bench] = &[
     ("jobs", jobs::run),
     ("resting", jobs::resting),
     ("services", services::run),
+    ("hundred", hundred::run),
     ("burst", burst::run),
     ("starts", many_starts),
     ("switching", switching::run),

@@ -47,15 +47,19 @@ fn one_of_three_managers_lost_others_write_within_5_s(nodes: &Nodes) {
 
 fn two_lost_reads_go_on_and_writes_fail_at_once(nodes: &Nodes) {
     let base = Watched::new(nodes, nodes.service("base").replicas(3));
-    nodes.kill_daemon(2);
-    nodes.kill_daemon(3);
+    // With etcd, it is etcd's majority that counts.
+    match nodes.etcd() {
+        Some(etcd) => (0..2).for_each(|member| etcd.kill(member)),
+        None => (2..=3).for_each(|number| nodes.kill_daemon(number)),
+    }
+    let cause = if nodes.etcd().is_some() { "it has no majority" } else { "too few managers" };
     let docker = nodes.docker(1);
     wait::until("writes fail with a clear error", SOON, || {
         let start = Instant::now();
         let answer = docker.try_run(["service", "scale", "-d", "base=4"]);
         let said = format!("{}{}", answer.out, answer.err);
         wait::that(
-            said.contains("too few managers") && start.elapsed() < Duration::from_secs(5),
+            said.contains(cause) && start.elapsed() < Duration::from_secs(5),
             format!("{:?} {said}", start.elapsed()),
         )
     });
@@ -70,8 +74,10 @@ fn two_lost_reads_go_on_and_writes_fail_at_once(nodes: &Nodes) {
     let look = &base.from(1).container;
     let answers = docker.ok(&format!("exec {look} /sample-server get http://base/ 30"));
     assert_eq!(values(&answers, "host").len(), 3, "{answers}");
-    nodes.start_daemon(2);
-    nodes.start_daemon(3);
+    match nodes.etcd() {
+        Some(etcd) => etcd.revive(),
+        None => (2..=3).for_each(|number| nodes.start_daemon(number)),
+    }
     wait::until("writes are taken again", SOON, || {
         let answer = docker.try_run(["service", "scale", "-d", "base=4"]);
         wait::that(answer.code == 0 && answer.err.is_empty(), answer.err)
