@@ -43,11 +43,14 @@ pub async fn run(term: Term) {
 
 /// A lease in etcd says nothing about the way to this manager. If it went on, it would declare all other nodes down.
 fn is_cut_off(term: &Term) -> bool {
+    if term.manager.store.embedded().is_some() {
+        return false;
+    }
     let (manager, span) = (&term.manager, term.manager.heartbeat() * 2);
     let mut others = manager.store.reachable();
     others.remove(manager.store.id());
     let is_heard = |id: &NodeId| manager.hub.last_heard(id).unwrap_or(term.since).elapsed() < span;
-    if manager.store.embedded().is_some() || others.is_empty() || others.iter().any(is_heard) {
+    if others.is_empty() || others.iter().any(is_heard) {
         return false;
     }
     let state = manager.store.read();

@@ -2,10 +2,9 @@
 //! the size of the cluster.
 
 use super::Term;
-use gantry_planner::Concerned;
 use std::time::Instant;
 
-/// This loop takes one part in so many of a processor at most, and leaves the rest to the sessions that it wakes.
+/// The next round waits so many times as long as the last one took, up to the debounce time.
 const SHARE: u32 = 100;
 
 pub async fn run(term: Term) {
@@ -14,13 +13,10 @@ pub async fn run(term: Term) {
     let mut surroundings = None;
     loop {
         changes.borrow_and_update();
-        let (begun, state) = (Instant::now(), manager.store.read());
+        let begun = Instant::now();
         let now = Some((manager.store.members(), manager.heartbeat()));
         let is_for_all = std::mem::replace(&mut surroundings, now.clone()) != now;
-        manager.desk.advance(&state, |index, concerned| {
-            manager.hub.announce(index, if is_for_all { Concerned::All } else { concerned });
-        });
-        drop(state);
+        manager.announce(is_for_all);
         // A task on a quiet cluster starts at once. With many nodes or tasks, changes are gathered into one message.
         let next = begun + (begun.elapsed() * SHARE).min(manager.timing.debounce);
         tokio::select! {

@@ -18,7 +18,7 @@ use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
 use gantry_model::node::{Node, NodeDescription, NodeState, PathTrouble};
 use gantry_model::task::TaskStatus;
-use gantry_planner::{Change, Object, Revision};
+use gantry_planner::{Change, Concerned, Object, Revision};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -79,9 +79,11 @@ impl Manager {
         self.timing.agent_heartbeat.unwrap_or(by_spec)
     }
 
-    /// Brings the desk to the present state, and wakes the sessions that this concerns.
-    pub fn announce(&self) {
-        self.desk.advance(&self.store.read(), |index, concerned| self.hub.announce(index, concerned));
+    /// Brings the desk to the present state, and wakes the sessions that this concerns, or all of them.
+    pub fn announce(&self, is_for_all: bool) {
+        self.desk.advance(&self.store.read(), |index, concerned| {
+            self.hub.announce(index, if is_for_all { Concerned::All } else { concerned });
+        });
     }
 
     /// Changes a node in the store. `change` returns false if there is nothing to do.
@@ -295,7 +297,7 @@ impl Dispatcher for DispatcherService {
         let (sender, stream) = mpsc::channel(BACKLOG);
         let end = self.manager.stopped().child_token();
         // The first message must not be older than what was just confirmed.
-        self.manager.announce();
+        self.manager.announce(false);
         let news =
             self.manager.hub.open(subject.node_id.clone(), session.clone(), sender.clone(), end.clone());
         tracing::debug!(node = %subject.node_id, "an agent opened a session");
