@@ -16,12 +16,14 @@ pub const HOST: &str = "192.0.2.1";
 /// The address of its router, which runs the sample server.
 pub const FAR: &str = "192.0.2.2";
 
-/// Accounts, the executables where the user reaches them, and a network with a neighbour. As with systemd, everybody may ping.
+/// Accounts, the executables where the user reaches them, and a network with a neighbour. As with systemd, everybody may ping,
+/// and make a tap device. On hosts without udev, that is for root only.
 const SETUP: &str = r#"set -e; cd "$1"
 (cat /etc/passwd; echo "tenant:x:4242:4242::$1/user:/bin/sh") > passwd; (cat /etc/group; echo tenant:x:4242:) > group
 echo tenant:200000:65536 > subuid; echo 4242:300000:65536 > subgid
 for file in passwd group subuid subgid; do mount --bind $file /etc/$file; done
 mkdir -p bin cdi user/run; mount --bind "$2" bin; chown -R 4242:4242 user; chmod 700 user/run
+mount -t tmpfs -o mode=755 net /dev/net; mknod -m 666 /dev/net/tun c 10 200
 ip netns add far; ip link add eth0 type veth peer name eth0 netns far
 ip address add 192.0.2.1/24 dev eth0; ip link set eth0 up; ip route add default via 192.0.2.2
 ip -n far address add 192.0.2.2/24 dev eth0; ip -n far link set eth0 up

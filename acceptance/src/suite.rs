@@ -5,6 +5,8 @@
 //! this: `reversed` runs the last case first, and a number shuffles the cases, always in the same way.
 
 use crate::random::Random;
+use std::any::Any;
+use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -43,6 +45,7 @@ pub fn run<F: Fixture>(title: &str, make: impl Fn() -> F, cases: &[Case<F>]) -> 
         fixture = restored(fixture, &make);
         let Some(fixture) = &fixture else {
             println!("test {name} ... FAILED to bring up what it needs");
+            note_failure(title, name, &"what it needs did not come up");
             failed.extend(chosen[at..].iter().map(|(name, _)| *name));
             break;
         };
@@ -50,7 +53,8 @@ pub fn run<F: Fixture>(title: &str, make: impl Fn() -> F, cases: &[Case<F>]) -> 
         let outcome = catch_unwind(AssertUnwindSafe(|| case(fixture)));
         let word = if outcome.is_ok() { "ok" } else { "FAILED" };
         println!("test {name} ... {word} ({:.1} s)", start.elapsed().as_secs_f64());
-        if outcome.is_err() {
+        if let Err(panic) = outcome {
+            note_failure(title, name, panic.as_ref());
             failed.push(*name);
         }
     }
@@ -60,6 +64,17 @@ pub fn run<F: Fixture>(title: &str, make: impl Fn() -> F, cases: &[Case<F>]) -> 
     }
     println!("\n{} passed, {} failed", chosen.len() - failed.len(), failed.len());
     if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Adds a line to the file that `GANTRY_FAILURES` names. xtask prints it at the end, because CI cuts the middle of a long output.
+fn note_failure(title: &str, name: &str, panic: &dyn Any) {
+    let Some(path) = std::env::var_os("GANTRY_FAILURES") else { return };
+    let said = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+    let said: String = said.unwrap_or_default().replace('\n', " | ").chars().take(700).collect();
+    let file = std::fs::File::options().create(true).append(true).open(path);
+    if let Err(error) = file.and_then(|mut file| writeln!(file, "{title}: {name}: {said}")) {
+        eprintln!("  note the failure: {error}");
+    }
 }
 
 fn chosen<F>(title: &str, cases: &[Case<F>]) -> Vec<Case<F>> {

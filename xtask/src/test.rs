@@ -21,6 +21,7 @@ pub fn run_all(args: &[String]) -> Outcome {
     }
     need_root("cargo xtask test")?;
     let mut steps = Steps::default();
+    let _none = std::fs::remove_file(failures());
     let (built, suites) = steps.timed("compiling", || {
         packages::install(packages::FOR_TESTS)?;
         packages::install(packages::ETCD)?;
@@ -107,11 +108,17 @@ fn acceptance(
         for runtime in [None].into_iter().chain(others) {
             let mut command = limit::command(executable)?;
             built.export(command.current_dir(root().join("acceptance")).args(&names));
+            command.env("GANTRY_FAILURES", failures());
             command.envs(variables.iter().cloned()).envs(runtime.map(|path| ("OCI_RUNTIME", path)));
             steps.run(format!("{name} {}", runtime.unwrap_or_default()).trim_end(), &mut command);
         }
     }
     Ok(())
+}
+
+/// Where the suites note each case that fails.
+fn failures() -> PathBuf {
+    root().join("target/failures.txt")
 }
 
 /// What was done, how long each step took, and which ones failed.
@@ -145,6 +152,10 @@ impl Steps {
     }
 
     fn outcome(&self) -> Outcome {
-        if self.failed.is_empty() { Ok(()) } else { Err(format!("tests failed: {}", self.failed.join(", "))) }
+        if self.failed.is_empty() {
+            return Ok(());
+        }
+        let cases = std::fs::read_to_string(failures()).unwrap_or_default();
+        Err(format!("tests failed: {}\n{}", self.failed.join(", "), cases.trim_end()))
     }
 }
