@@ -33,7 +33,7 @@ const SNAPSHOT_BYTES: usize = 16 << 20;
 pub struct Timing {
     /// Interval of the Raft leader's heartbeats.
     pub raft_heartbeat: Duration,
-    /// A follower that has heard nothing for this long stands for election. (The upper bound is twice that.)
+    /// A follower stands for election when it has heard nothing for two to three times this long.
     pub election: Duration,
     /// Interval of the agents' heartbeats; `None`: the cluster's specification decides (5 s).
     pub agent_heartbeat: Option<Duration>,
@@ -70,7 +70,7 @@ impl Timing {
     pub fn fast() -> Self {
         Self {
             raft_heartbeat: Duration::from_millis(100),
-            election: Duration::from_millis(500),
+            election: Duration::from_millis(700),
             agent_heartbeat: Some(Duration::from_secs(1)),
             write_timeout: Duration::from_millis(1500),
             debounce: Duration::from_millis(10),

@@ -345,8 +345,10 @@ fn raft_config(timing: &Timing) -> openraft::Config {
     openraft::Config {
         cluster_name: "gantry".into(),
         heartbeat_interval: millis(timing.raft_heartbeat),
-        election_timeout_min: millis(timing.election),
-        election_timeout_max: millis(timing.election * 2),
+        // A follower first waits for the end of the leader's lease, which is the maximum, and then for a time between the two.
+        // A second round only takes that second time. So two rounds end before a write gives up.
+        election_timeout_min: millis(timing.election / 2),
+        election_timeout_max: millis(timing.election * 3 / 2),
         install_snapshot_timeout: 30_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.snapshot_every),
         max_in_snapshot_log_to_keep: timing.snapshot_every / 5,

@@ -198,7 +198,7 @@ pub(super) fn timing(heartbeat_ms: Option<u64>) -> Timing {
     let Some(heartbeat) = heartbeat_ms.map(Duration::from_millis) else { return Timing::default() };
     Timing {
         raft_heartbeat: heartbeat / 10,
-        election: heartbeat / 2,
+        election: heartbeat * 2 / 3,
         agent_heartbeat: Some(heartbeat),
         ..Timing::default()
     }
