@@ -165,7 +165,9 @@ fn bench(args: &[String]) -> Outcome {
 /// A benchmark that needs no executables of Gantry: its name, and a crate's example with its arguments.
 type Example = (&'static str, &'static str, &'static [&'static str]);
 
-const EXAMPLES: [Example; 2] = [
+const EXAMPLES: [Example; 3] = [
+    // Ten thousand grants and a thousand users, in memory.
+    ("decisions", "gantry-rights", &["decisions"]),
     // Ten thousand nodes and a million tasks, in memory.
     ("planner", "gantry-planner", &["placements", "--", "10000", "1000000"]),
     // Real managers on both stores, and ten thousand agents on real connections.

@@ -13,6 +13,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-database", &[]),
     ("gantry-helper", &[]),
     ("gantry-panel", &[]),
+    ("gantry-rights", &[]),
     ("gantry-plugin", &["model", "linux"]),
     ("gantry-runtime", &["model", "linux"]),
     ("gantry-injector", &["model", "linux"]),
@@ -21,7 +22,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-images", &["model", "linux", "database"]),
     ("gantry-s3", &["model"]),
     ("gantry-api", &["model"]),
-    ("gantry-planner", &["model"]),
+    ("gantry-planner", &["model", "rights"]),
     ("gantry-dockerfile", &["model"]),
     ("gantry-compose", &["model"]),
     ("gantry-buildkit", &["model"]),
@@ -32,7 +33,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("gantry-builder", &["model", "dockerfile", "linux", "images", "engine"]),
     ("gantry-registry", &["model", "images", "s3"]),
-    ("gantry-cluster", &["model", "planner"]),
+    ("gantry-cluster", &["model", "planner", "rights"]),
     (
         "gantry-migration",
         &["model", "api", "linux", "images", "network", "engine", "planner", "cluster", "compose"],
@@ -61,15 +62,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "migration",
             "plugin",
             "injector",
+            "rights",
         ],
     ),
     // cli needs linux for terminals, doctor and playground, and dockerfile for .dockerignore.
-    ("gantry-cli", &["model", "api", "linux", "dockerfile", "compose", "s3"]),
+    ("gantry-cli", &["model", "api", "linux", "dockerfile", "compose", "s3", "rights"]),
     ("gantry", &["cli", "daemon", "network"]),
 ];
 
 /// Crates without a clock, I/O or async code. None of [`IMPURE_WORDS`] may appear in their sources.
-const PURE: &[&str] = &["model", "api", "planner", "dockerfile", "compose"];
+const PURE: &[&str] = &["model", "api", "planner", "dockerfile", "compose", "rights"];
 const IMPURE_WORDS: &[&str] = &[
     "std::fs",
     "std::net::Tcp",
