@@ -161,6 +161,11 @@ impl Agent {
         self.shared.link.subscribe()
     }
 
+    /// The last assignment, also from before a restart.
+    pub fn orders(&self) -> watch::Receiver<Option<Arc<Received>>> {
+        self.shared.orders.subscribe()
+    }
+
     /// Managers that this node knows.
     pub fn calls(&self) -> &LeaderCalls {
         &self.shared.config.calls

@@ -4,6 +4,7 @@ mod alone;
 pub mod lifecycle;
 pub mod read;
 pub mod recovery;
+mod rights;
 pub mod stores;
 pub mod write;
 
@@ -36,6 +37,7 @@ struct Shared {
     changing: tokio::sync::Mutex<()>,
     events: tokio::sync::broadcast::Sender<ClusterEvent>,
     stop: CancellationToken,
+    policy: rights::Compiled,
 }
 
 /// This node's relation to a cluster.

@@ -7,6 +7,7 @@ pub mod data;
 pub mod networks;
 pub mod nodes;
 pub mod request;
+pub mod rights;
 pub mod services;
 pub mod swarm;
 
@@ -31,7 +32,9 @@ const TRIES: usize = 10;
 /// Executes one write on the leader. Refusals have the wording that Docker's clients know; see
 /// [`Error::into_status`].
 pub async fn execute(manager: &Manager, request: Request) -> Result<Reply> {
-    carry_out(manager, request).await.map_err(Error::into_status)
+    // Docker's clients know nothing about rights.
+    let is_plain = matches!(request, Request::EditRights(_));
+    carry_out(manager, request).await.map_err(|error| if is_plain { error } else { error.into_status() })
 }
 
 async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
@@ -56,6 +59,7 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
         Request::CreateConfig { spec } => data::create_config(manager, spec).await,
         Request::UpdateConfig { id, version, spec } => data::update_config(manager, &id, version, spec).await,
         Request::RemoveConfig { id } => data::remove_config(manager, &id).await,
+        Request::EditRights(steps) => rights::edit(manager, &steps).await,
         Request::BeginMove { task, node, fresh } => {
             change(manager, |state| moving::begin(state, &task, &node, fresh.clone(), manager.store.now()))
                 .await

@@ -4,9 +4,11 @@
 mod front;
 mod mesh;
 mod network;
+mod rights;
 
 pub use mesh::MESH_VNI;
 pub use network::serves;
+pub use rights::Rights;
 
 use crate::allocator::is_of_node;
 use crate::state::State;
@@ -43,6 +45,9 @@ pub struct Assignment {
     /// The services to which the node's router leads requests.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub front: Vec<Shared<FrontService>>,
+    /// Who may do what.
+    #[serde(skip_serializing_if = "Rights::is_empty")]
+    pub rights: Rights,
 }
 
 /// The assignment of a node, made from a state alone.
@@ -66,6 +71,7 @@ pub struct Assigner {
     ingress_revision: u64,
     front: front::Front,
     front_revision: u64,
+    rights: Rights,
     /// The networks of each node's tasks, with the index at which these tasks last changed.
     joined: HashMap<NodeId, (u64, BTreeSet<String>)>,
     revisions: u64,
@@ -86,6 +92,7 @@ pub struct Revision {
     data: u64,
     ingress: u64,
     front: u64,
+    rights: u64,
     networks: Vec<u64>,
 }
 
@@ -105,6 +112,7 @@ impl Assigner {
         Self {
             front: front::whole(&state),
             front_revision: 0,
+            rights: Rights::of(&state),
             state,
             networks: HashMap::new(),
             ingress,
@@ -138,6 +146,7 @@ impl Assigner {
             self.revisions += 1;
             self.front_revision = self.revisions;
         }
+        let has_new_rights = self.rights.follow(&self.state, state);
         let networks = self.follow_networks(state);
         let old = std::mem::replace(&mut self.state, Arc::clone(state));
         state.nodes.differences(&old.nodes, &mut |_, before, now| {
@@ -147,7 +156,9 @@ impl Assigner {
                 nodes.insert(gone.id.clone());
             }
         });
-        if common != (self.ingress_revision, self.front_revision, state.indexes.data_touched) {
+        if has_new_rights
+            || common != (self.ingress_revision, self.front_revision, state.indexes.data_touched)
+        {
             return Concerned::All;
         }
         state.indexes.by_node.differences(&old.indexes.by_node, &mut |_, before, now| {
@@ -197,6 +208,7 @@ impl Assigner {
             data: self.state.indexes.data_touched,
             ingress: self.ingress_revision,
             front: self.front_revision,
+            rights: self.rights.index,
             networks: joined.iter().map(|id| self.shared(id).revision).collect(),
         }
     }
@@ -233,6 +245,7 @@ impl Assigner {
                 .map(|network| network.network.clone())
                 .collect(),
             front: self.front.values().cloned().collect(),
+            rights: self.rights.clone(),
             tasks,
         }
     }

@@ -11,6 +11,7 @@ use gantry_model::service::{Service, Version};
 use gantry_model::swarm::{Cluster, JoinTokens};
 use gantry_model::task::Task;
 use gantry_model::time::Time;
+use gantry_rights::record::Entry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -116,6 +117,8 @@ pub enum Object {
     Job(Box<JobRecord>),
     /// A run of a job.
     Run(Box<Run>),
+    /// A record about people and rights.
+    Right(Box<Entry>),
 }
 
 impl Object {
@@ -131,6 +134,7 @@ impl Object {
             Self::Config(config) => ObjectRef::Config(config.id.clone()),
             Self::Job(job) => ObjectRef::Job(job.id.clone()),
             Self::Run(run) => ObjectRef::Run(run.id.clone()),
+            Self::Right(entry) => ObjectRef::Right(entry.key.clone()),
         }
     }
 
@@ -146,6 +150,7 @@ impl Object {
             Self::Config(config) => config.version,
             Self::Job(job) => job.version,
             Self::Run(run) => run.version,
+            Self::Right(entry) => Version { index: entry.version },
         }
     }
 }
@@ -171,6 +176,8 @@ pub enum ObjectRef {
     Job(ServiceId),
     /// A run of a job.
     Run(RunId),
+    /// A record about people and rights, by its key.
+    Right(String),
 }
 
 impl fmt::Display for ObjectRef {
@@ -185,6 +192,7 @@ impl fmt::Display for ObjectRef {
             Self::Config(id) => write!(f, "config {id}"),
             Self::Job(id) => write!(f, "job {id}"),
             Self::Run(id) => write!(f, "run {id}"),
+            Self::Right(key) => f.write_str(key),
         }
     }
 }
@@ -204,5 +212,11 @@ keyed!(Node, Service, Task, Secret, Config, JobRecord, Run);
 impl Keyed for ClusterNetwork {
     fn key(&self) -> &str {
         &self.network.id
+    }
+}
+
+impl Keyed for Entry {
+    fn key(&self) -> &str {
+        &self.key
     }
 }

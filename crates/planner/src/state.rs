@@ -19,6 +19,7 @@ use gantry_model::secret::{Config, Secret};
 use gantry_model::service::{PortConfig, PublishMode, Service, Version};
 use gantry_model::task::{NetworkAttachment, Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
+use gantry_rights::record::Entry;
 use jiff::Timestamp;
 use std::sync::Arc;
 
@@ -35,6 +36,7 @@ pub struct State {
     pub(crate) configs: Table<Config>,
     pub(crate) jobs: Table<JobRecord>,
     pub(crate) runs: Table<Run>,
+    pub(crate) rights: Table<Entry>,
     pub(crate) indexes: Indexes,
 }
 
@@ -51,6 +53,7 @@ impl PartialEq for State {
             && self.configs == other.configs
             && self.jobs == other.jobs
             && self.runs == other.runs
+            && self.rights == other.rights
     }
 }
 
@@ -179,6 +182,11 @@ impl State {
         &self.configs
     }
 
+    /// All records about people and rights.
+    pub fn rights(&self) -> &Table<Entry> {
+        &self.rights
+    }
+
     /// The tasks of a service that have a container of their own, in arbitrary order.
     pub fn tasks_of_service(&self, id: &ServiceId) -> impl Iterator<Item = &Arc<Task>> {
         self.tasks_and_calls(id).filter(|task| task.call().is_none())
@@ -267,6 +275,7 @@ impl State {
             ObjectRef::Config(id) => self.config(id).map(|config| config.version),
             ObjectRef::Job(id) => self.jobs.get(id.as_str()).map(|job| job.version),
             ObjectRef::Run(id) => self.run(id).map(|run| run.version),
+            ObjectRef::Right(key) => self.rights.get(key).map(|entry| Version { index: entry.version }),
         }
     }
 
@@ -301,7 +310,12 @@ impl State {
                     self.configs.iter().any(|other| other.spec.name == new.spec.name && other.id != new.id);
                 ("config", &new.spec.name, taken)
             }
-            Object::Cluster(_) | Object::Node(_) | Object::Task(_) | Object::Job(_) | Object::Run(_) => {
+            Object::Cluster(_)
+            | Object::Node(_)
+            | Object::Task(_)
+            | Object::Job(_)
+            | Object::Run(_)
+            | Object::Right(_) => {
                 return Ok(());
             }
         };
@@ -393,6 +407,7 @@ impl State {
             }
             Object::Job(job) => job.version = Version { index: moment.index },
             Object::Run(run) => run.version = Version { index: moment.index },
+            Object::Right(entry) => entry.version = moment.index,
         }
         self.insert(moment.index, object);
     }
@@ -437,6 +452,7 @@ impl State {
                 let old = self.configs.insert(Arc::clone(&config));
                 self.indexes.accounts.config(old.as_deref(), Some(&config));
             }
+            Object::Right(entry) => drop(self.rights.insert(Arc::new(*entry))),
             Object::Job(job) => self.put_job(index, Arc::new(*job)),
             Object::Run(run) => {
                 let run = Arc::new(*run);
@@ -519,6 +535,7 @@ impl State {
                 let old = self.configs.remove(id.as_str());
                 self.indexes.accounts.config(old.as_deref(), None);
             }
+            ObjectRef::Right(key) => drop(self.rights.remove(key)),
             ObjectRef::Job(id) => {
                 self.jobs.remove(id.as_str());
                 self.forget_if_gone(id);

@@ -46,6 +46,11 @@ impl Cluster {
             if !names.is_empty() {
                 return Err(has_services(&names.join(", ")));
             }
+            if !state.rights().is_empty() {
+                return Err(Error::precondition(
+                    "this node has users, roles or sockets of its own, which the other swarm does not know. Remove them first, or let the others join this node with \"docker swarm init\"",
+                ));
+            }
         }
         node.leave().await
     }

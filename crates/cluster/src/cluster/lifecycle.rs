@@ -72,6 +72,7 @@ impl Cluster {
             changing: tokio::sync::Mutex::new(()),
             events: tokio::sync::broadcast::Sender::new(BACKLOG),
             stop: CancellationToken::new(),
+            policy: super::rights::Compiled::default(),
             config,
         };
         let cluster = Self { shared: Arc::new(shared), trace: String::new() };

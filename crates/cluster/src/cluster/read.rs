@@ -165,6 +165,9 @@ fn as_seen(manager: &Manager, node: &Node) -> Node {
         node.manager_status = Some(ManagerStatus { addr: member.addr.clone(), ..ManagerStatus::default() });
     }
     if let Some(status) = &mut node.manager_status {
+        if let Some(member) = member {
+            status.addr = member.addr;
+        }
         status.leader = leader.as_ref().is_some_and(|leader| leader.node_id == node.id);
         if leader.is_none() {
             let here = node.id == *manager.store.id();

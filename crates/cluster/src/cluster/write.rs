@@ -13,6 +13,7 @@ use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::swarm::SwarmSpec;
 use gantry_planner::find;
 use gantry_planner::offer::Launch;
+use gantry_rights::edit::Step;
 
 fn unexpected() -> Error {
     Error::internal("the leader answered another request than this one")
@@ -174,6 +175,11 @@ impl Cluster {
     pub async fn remove_config(&self, reference: &str) -> Result<()> {
         let id = find::config(self.state().await?.as_ref(), reference)?.id.clone();
         self.write(Request::RemoveConfig { id }).await.map(drop)
+    }
+
+    /// Changes users, groups, roles, tokens or sockets: all steps, or none.
+    pub async fn edit_rights(&self, steps: Vec<Step>) -> Result<()> {
+        self.write(Request::EditRights(steps)).await.map(drop)
     }
 
     /// Attaches a container of this node to a cluster network. This works on workers too. Returns after the

@@ -13,6 +13,7 @@ use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::swarm::SwarmSpec;
 use gantry_model::task::Task;
 use gantry_planner::offer::Launch;
+use gantry_rights::edit::Step;
 use serde::{Deserialize, Serialize};
 
 /// A write.
@@ -84,6 +85,7 @@ pub enum Request {
     RemoveConfig {
         id: ConfigId,
     },
+    EditRights(Vec<Step>),
     /// The new task gets the id `fresh`.
     BeginMove {
         task: TaskId,

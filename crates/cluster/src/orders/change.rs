@@ -12,6 +12,7 @@ use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_model::task::Task;
 use gantry_planner::Assignment;
+use gantry_rights::record::Entry;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
@@ -25,6 +26,9 @@ pub struct OrdersChange {
     networks: ListChange<Network>,
     #[serde(default)]
     front: ListChange<Shared<FrontService>>,
+    /// With the new index.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rights: Option<(u64, ListChange<Shared<Entry>>)>,
 }
 
 /// An item of a list that is sorted by unique keys.
@@ -117,6 +121,8 @@ impl OrdersChange {
             overlay: OverlayChange::between(old.overlay.as_ref(), new.overlay.as_ref()),
             networks: ListChange::between(&old.networks, &new.networks),
             front: ListChange::between(&old.front, &new.front),
+            rights: (old.rights != new.rights)
+                .then(|| (new.rights.index, ListChange::between(&old.rights.entries, &new.rights.entries))),
         }
     }
 
@@ -127,13 +133,17 @@ impl OrdersChange {
 
     /// Applies the difference.
     pub fn apply(self, orders: &mut Orders) {
-        let Assignment { tasks, secrets, configs, overlay, networks, front } = &mut orders.assignment;
+        let Assignment { tasks, secrets, configs, overlay, networks, front, rights } = &mut orders.assignment;
         self.tasks.apply(tasks);
         self.secrets.apply(secrets);
         self.configs.apply(configs);
         self.overlay.apply(overlay);
         self.networks.apply(networks);
         self.front.apply(front);
+        if let Some((index, change)) = self.rights {
+            rights.index = index;
+            change.apply(&mut rights.entries);
+        }
     }
 }
 
@@ -242,6 +252,14 @@ fn has_same_settings(a: &OverlayNetwork, b: &OverlayNetwork) -> bool {
     let OverlayNetwork { id, name, vni, subnets, gateways, mtu, internal, endpoints: _, services: _ } = a;
     (id, name, vni, subnets, gateways, mtu, internal)
         == (&b.id, &b.name, &b.vni, &b.subnets, &b.gateways, &b.mtu, &b.internal)
+}
+
+impl Listed for Entry {
+    type Key = String;
+
+    fn key(&self) -> String {
+        self.key.clone()
+    }
 }
 
 impl Listed for Task {

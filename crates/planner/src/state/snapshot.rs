@@ -8,6 +8,7 @@ use gantry_model::node::Node;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::Service;
 use gantry_model::task::Task;
+use gantry_rights::record::Entry;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
@@ -26,6 +27,8 @@ struct Outgoing<'s> {
     jobs: Vec<&'s JobRecord>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     runs: Vec<&'s Run>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    rights: Vec<&'s Entry>,
 }
 
 #[derive(Deserialize)]
@@ -42,6 +45,8 @@ struct Incoming {
     jobs: Vec<Shared<JobRecord>>,
     #[serde(default)]
     runs: Vec<Run>,
+    #[serde(default)]
+    rights: Vec<Entry>,
 }
 
 /// An object that is read into its final place. A list of very many large ones would be copied as it grows, and once more.
@@ -70,6 +75,7 @@ impl Serialize for State {
             configs: listed(&self.configs),
             jobs: listed(&self.jobs),
             runs: listed(&self.runs),
+            rights: listed(&self.rights),
         }
         .serialize(to)
     }
@@ -82,6 +88,7 @@ impl<'de> Deserialize<'de> for State {
             index: read.index,
             cluster: read.cluster.map(Arc::new),
             secrets: read.secrets.into_iter().collect(),
+            rights: read.rights.into_iter().collect(),
             ..State::default()
         };
         state.indexes.data_touched = read.index;
