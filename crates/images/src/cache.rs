@@ -93,8 +93,13 @@ impl Store {
         steps.into_values().collect()
     }
 
-    /// Packs the results of these steps as a cache. Steps that are forgotten meanwhile are left out. Blocks.
-    pub fn pack_cache(self: &Arc<Self>, keys: &[Digest]) -> Result<PackedCache> {
+    /// Packs the results of these steps as a cache. Steps that are forgotten meanwhile are left out. `outside` gives the
+    /// key that a step has in the cache. Blocks.
+    pub fn pack_cache(
+        self: &Arc<Self>,
+        keys: &[Digest],
+        outside: impl Fn(Digest) -> Digest,
+    ) -> Result<PackedCache> {
         let lease = self.narrow_lease();
         lease.claim(keys.iter().copied());
         // Only the folder or registry needs the documents.
@@ -112,7 +117,7 @@ impl Store {
             if place == layers.len() {
                 layers.push(layer);
             }
-            steps.push(CachedStep::new(key, place, &record));
+            steps.push(CachedStep::new(outside(key), place, &record));
         }
         // The next time they are packed already.
         self.catalog.change(|state| {

@@ -5,6 +5,7 @@
 //! and never along with a redirect.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +30,7 @@ mod insecure;
 mod login;
 mod peer;
 mod proxy;
+mod public;
 mod registries;
 mod search;
 mod token;
@@ -147,7 +149,8 @@ impl Client {
         let host = endpoint.host.clone();
         let transport = Transport::new(endpoint, registries);
         let base = format!("{}://{host}", transport.scheme().await?);
-        let authorizer = Authorizer::new(auth, scope, access, security);
+        let plain_only_at = registries.has_tenants.load(Ordering::Relaxed).then(|| format!("{base}/"));
+        let authorizer = Authorizer::new(auth, scope, access, security).with_plain_only_at(plain_only_at);
         let (reference, registries) = (reference.clone(), Arc::clone(registries));
         Ok(Client { transport, authorizer, base, security, reference, registries })
     }

@@ -11,7 +11,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use gantry_linux::root::{self, Links, Root, RootError, list_dir};
+use gantry_linux::root::{self, FileTime, Links, Root, RootError, list_dir};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 
 use crate::unpack::{OPAQUE, WHITEOUT, Whiteouts, is_overlay_whiteout, opaque_mark};
@@ -141,8 +141,38 @@ const SMALL: u64 = 4 << 20;
 /// The same for a layer, which nobody changes any more. Small files are read on all processors, because opening them
 /// takes most of the time. Gives the number of bytes in the files.
 pub(crate) fn pack_layer(root: &Root, out: &mut dyn Write) -> Result<u64> {
-    let all = walk(root)?;
-    let links = first_names(&all);
+    pack_found(root, &walk(root)?, out)
+}
+
+/// The same for a layer that is new. Whoever has a layer with the same tar will use this folder, so the folder first loses what
+/// the tar can't say: sockets, and the likeness of a file with a whiteout.
+pub(crate) fn pack_new_layer(root: &Root, out: &mut dyn Write) -> Result<u64> {
+    let mut all = walk(root)?;
+    let set_time = |path: &Path, seconds| {
+        let time = FileTime { seconds, nanoseconds: 0 };
+        root.set_times(path, Links::Keep, (time, time))
+    };
+    for Found { path, stat } in &mut all {
+        let is_like_a_mark = || path.file_name().is_some_and(|name| name.as_bytes().starts_with(WHITEOUT));
+        match FileType::from_raw_mode(stat.st_mode) {
+            FileType::Socket => {
+                let folder = path.parent().unwrap_or(Path::new(""));
+                let before = root.stat(folder, Links::Keep)?;
+                root.unlink(&*path)?;
+                set_time(folder, before.st_mtime)?;
+            }
+            FileType::RegularFile if stat.st_mtime <= 0 && is_like_a_mark() => {
+                stat.st_mtime = 1;
+                set_time(path, stat.st_mtime)?;
+            }
+            _ => {}
+        }
+    }
+    pack_found(root, &all, out)
+}
+
+fn pack_found(root: &Root, all: &[Found], out: &mut dyn Write) -> Result<u64> {
+    let links = first_names(all);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let mut bytes = 0;
     for group in all.chunks(MANY * threads) {

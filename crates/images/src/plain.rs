@@ -22,7 +22,7 @@ use crate::catalog::{Change, ImageRecord, LayerRef};
 use crate::content::Ingest;
 use crate::error::{Error, Result};
 use crate::oci::{Descriptor, OCI_LAYER_GZIP};
-use crate::pack::{PackError, pack_layer};
+use crate::pack::{PackError, pack_layer, pack_new_layer};
 use crate::skeleton;
 use crate::store::Store;
 
@@ -40,9 +40,9 @@ pub(crate) struct Described {
     pub bytes: u64,
 }
 
-/// Describes a layer as it will be packed from its folder.
+/// Describes a new layer as it will be packed from its folder.
 pub(crate) fn describe(diff: &Path) -> Result<Described> {
-    let (diff_id, size, bytes) = write(diff, &mut io::sink(), pack_layer)?;
+    let (diff_id, size, bytes) = write(diff, &mut io::sink(), pack_new_layer)?;
     Ok(Described { diff_id, size, bytes })
 }
 

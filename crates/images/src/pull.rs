@@ -280,9 +280,18 @@ impl Store {
         manifest: &Manifest,
     ) -> Result<(ImageConfig, Vec<u8>)> {
         let descriptor = &manifest.config;
-        let raw = match self.content.read(&descriptor.digest, MAX_CONFIG) {
-            Ok(raw) => raw,
-            Err(_) => client.small_blob(&descriptor.digest, MAX_CONFIG).await?,
+        // An image's id is no secret. A registry that knows only the id must not get the image for it.
+        let knows_layers = self.catalog.read().images.get(&descriptor.digest).is_some_and(|image| {
+            image
+                .layers
+                .iter()
+                .map(|layer| layer.blob.digest)
+                .eq(manifest.layers.iter().map(|layer| layer.digest))
+        });
+        let stored = knows_layers.then(|| self.content.read(&descriptor.digest, MAX_CONFIG));
+        let raw = match stored {
+            Some(Ok(raw)) => raw,
+            _ => client.small_blob(&descriptor.digest, MAX_CONFIG).await?,
         };
         if descriptor.size > 0 && raw.len() as u64 != descriptor.size {
             return Err(Error::Document {

@@ -21,6 +21,29 @@ fn step(store: &Arc<Store>, name: &str, below: Option<&Digest>) -> Digest {
     key
 }
 
+#[test]
+fn a_layers_folder_has_nothing_that_its_tar_does_not_say() {
+    let (_folder, store) = store();
+    let keep = |name: &str, fill: &dyn Fn(&Path)| {
+        let draft = store.draft().expect("a draft");
+        fill(&draft.upper());
+        store.keep_draft(draft, &[], Digest::of(name.as_bytes()), name.to_owned()).expect("a layer").layers
+    };
+    let sh = |script: &'static str| {
+        move |upper: &Path| {
+            assert!(
+                Command::new("sh").args(["-ec", script]).current_dir(upper).status().expect("sh").success()
+            );
+        }
+    };
+    keep("socket", &|upper| drop(std::os::unix::net::UnixListener::bind(upper.join("s")).expect("a socket")));
+    let empty = keep("empty", &|_| ());
+    assert_eq!(std::fs::read_dir(&store.folders_of(&empty)[0]).expect("a folder").count(), 0);
+
+    let file = keep("file", &sh("touch -d @0 .wh.x; chmod 600 .wh.x"));
+    assert_ne!(file[0].diff_id, keep("whiteout", &sh("mknod x c 0 0"))[0].diff_id);
+}
+
 /// Who dies.
 #[derive(PartialEq)]
 enum Crash {

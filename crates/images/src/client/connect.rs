@@ -2,6 +2,7 @@
 
 use std::error::Error as StdError;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll};
@@ -13,10 +14,11 @@ use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, ToSocketAddrs, lookup_host};
 use tokio_rustls::TlsConnector;
 
 use super::proxy::Proxy;
+use super::public::is_public;
 use super::registries::{Endpoint, Registries, Security};
 use super::trust::{Trust, TrustError};
 
@@ -32,6 +34,9 @@ pub enum ConnectError {
     /// The system's refusal: unknown name, refused, no route.
     #[error(transparent)]
     Reach(Arc<io::Error>),
+    /// Only public addresses may be reached.
+    #[error("{0} is this machine, or in a private network")]
+    NotPublic(String),
     /// The proxy is not there.
     #[error("reach proxy {proxy}")]
     Proxy {
@@ -200,7 +205,16 @@ impl Connector {
         let target = Target::of(uri)?;
         let proxy = self.registries.proxies.choose(target.tls, target.host, target.port);
         let io = match proxy {
-            None => Box::new(self.tcp(target.host, target.port).await?),
+            // The name is not asked for again: it could have another address by then.
+            None if self.registries.is_public_only => {
+                Box::new(self.tcp(target.host, self.public(&target).await?.as_slice()).await?)
+            }
+            None => Box::new(self.tcp(target.host, (target.host, target.port)).await?),
+            Some(proxy) if self.registries.is_public_only => match self.public(&target).await {
+                // Behind a proxy, often only the proxy knows the names of the world.
+                Ok(_) | Err(ConnectError::Reach(_)) => self.through(proxy, &target).await?,
+                Err(error) => return Err(error),
+            },
             Some(proxy) => self.through(proxy, &target).await?,
         };
         if !target.tls {
@@ -228,8 +242,18 @@ impl Connector {
         }
     }
 
-    async fn tcp(&self, host: &str, port: u16) -> Result<TcpStream> {
-        let stream = TcpStream::connect((host, port));
+    /// The addresses of a target, if all of them are public.
+    async fn public(&self, target: &Target<'_>) -> Result<Vec<SocketAddr>> {
+        let found = self.within("connection", target.host, lookup_host((target.host, target.port))).await?;
+        let found: Vec<SocketAddr> = found.map_err(|error| ConnectError::Reach(Arc::new(error)))?.collect();
+        match found.iter().all(|address| is_public(address.ip())) {
+            true => Ok(found),
+            false => Err(ConnectError::NotPublic(target.host.to_owned())),
+        }
+    }
+
+    async fn tcp(&self, host: &str, addresses: impl ToSocketAddrs) -> Result<TcpStream> {
+        let stream = TcpStream::connect(addresses);
         let stream = self.within("connection", host, stream).await?;
         let stream = stream.map_err(|error| ConnectError::Reach(Arc::new(error)))?;
         stream.set_nodelay(true).map_err(|error| ConnectError::Reach(Arc::new(error)))?;
@@ -259,10 +283,11 @@ impl Connector {
     /// A connection to the proxy, with a tunnel through it for TLS.
     async fn through(&self, proxy: &Proxy, target: &Target<'_>) -> Result<Box<dyn Io>> {
         let failed = |source| ConnectError::Proxy { proxy: proxy.to_string(), source };
-        let tcp = self.tcp(&proxy.host, proxy.port).await.map_err(|error| match error {
-            ConnectError::Reach(source) => failed(source),
-            other => other,
-        })?;
+        let tcp =
+            self.tcp(&proxy.host, (proxy.host.as_str(), proxy.port)).await.map_err(|error| match error {
+                ConnectError::Reach(source) => failed(source),
+                other => other,
+            })?;
         let mut io: Box<dyn Io> = Box::new(tcp);
         if proxy.tls {
             let config = self.config(&self.others, Trust::verified)?;

@@ -2,6 +2,8 @@
 //! mirrors come before Docker Hub, and which proxies are in between.
 
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use gantry_model::reference::DEFAULT_DOMAIN;
@@ -32,6 +34,11 @@ pub struct Registries {
     pub refusals: Option<tokio::sync::mpsc::Sender<crate::signature::Refusal>>,
     /// How long an answer may take.
     pub patience: Patience,
+    /// Whether this machine and private networks are out of reach.
+    pub is_public_only: bool,
+    /// Whether people name registries who may not call what the host can call. A registry gets the answer of the token server
+    /// that it names, so one without TLS must then be the registry itself.
+    pub has_tenants: Arc<AtomicBool>,
 }
 
 impl Default for Registries {
@@ -44,6 +51,8 @@ impl Default for Registries {
             signature_policy: None,
             refusals: None,
             patience: Patience::default(),
+            is_public_only: false,
+            has_tenants: Arc::default(),
         }
     }
 }

@@ -31,6 +31,8 @@ pub(super) struct Authorizer {
     auth: RegistryAuth,
     access: Access,
     security: Security,
+    /// How the address of a token server without TLS must begin.
+    plain_only_at: Option<String>,
     state: Mutex<State>,
     /// Held while a token is requested, so that parallel requests ask only once.
     asking: tokio::sync::Mutex<()>,
@@ -95,7 +97,12 @@ impl Authorizer {
         let token = Some(&auth.registry_token).filter(|token| !token.is_empty());
         let header = token.and_then(|token| secret(&format!("Bearer {token}")));
         let state = State { header, scopes: scope.into_iter().collect(), ..State::default() };
-        Authorizer { auth, access, security, state: Mutex::new(state), asking: Default::default() }
+        let (state, asking) = (Mutex::new(state), Default::default());
+        Authorizer { auth, access, security, plain_only_at: None, state, asking }
+    }
+
+    pub fn with_plain_only_at(self, plain_only_at: Option<String>) -> Self {
+        Authorizer { plain_only_at, ..self }
     }
 
     /// What the client is for, in a word.
@@ -228,6 +235,13 @@ impl Authorizer {
         let protocol = |what: &str| ClientError::Protocol { url: shown(realm), what: what.to_owned() };
         if self.security == Security::Verified && !realm.starts_with("https://") {
             return Err(protocol("the token server is not on https, though the registry is"));
+        }
+        if !realm.starts_with("https://")
+            && self.plain_only_at.as_ref().is_some_and(|own| !realm.starts_with(own))
+        {
+            return Err(protocol(
+                "the token server is neither on https nor the registry itself, as a node with users or scoped sockets demands",
+            ));
         }
         // A server that gives a new refresh token may revoke the old one.
         let kept = self.refresh_token().filter(|_| !self.auth.identity_token.is_empty());

@@ -46,6 +46,12 @@ impl ForeignCache {
         ForeignCache { steps: steps.collect(), place }
     }
 
+    /// The same cache with the keys that its steps have on this node.
+    pub fn with_keys(self, inside: impl Fn(Digest) -> Digest) -> ForeignCache {
+        let steps = self.steps.into_iter().map(|(key, step)| (inside(key), step)).collect();
+        ForeignCache { steps, ..self }
+    }
+
     /// How many steps it has. Images that were made elsewhere have none.
     pub fn len(&self) -> usize {
         self.steps.len()
