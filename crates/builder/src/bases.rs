@@ -8,7 +8,7 @@ use crate::{Builder, error::Cause};
 use gantry_dockerfile::Base;
 use gantry_images::catalog::LayerRef;
 use gantry_images::oci::ImageConfig;
-use gantry_images::{LayerStatus, Progress, ProgressSink, PullOptions, Store};
+use gantry_images::{Image, LayerStatus, Progress, ProgressSink, PullOptions, Store};
 use gantry_model::digest::{Digest, ImageId};
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
@@ -55,10 +55,12 @@ impl Builder {
         let title = format!("[internal] load metadata for {}", name.clone().with_default_tag());
         let entry = journal.begin(&title, &platform.to_string());
         let find = async {
-            match self.local_image(name, platform).await? {
-                Some(found) if !pull => Ok(found),
-                _ => self.pull_image(name, platform, inputs, entry.reporter()).await,
-            }
+            let (image, layers) = match self.local_image(name, platform).await? {
+                Some(found) if !pull => found,
+                _ => self.pull_image(name, platform, inputs, entry.reporter()).await?,
+            };
+            inputs.permit().use_image(name, &image)?;
+            Ok(BaseImage { layers, config: image.config, manifest: Some(image.record.manifest.digest) })
         };
         let found = find.await;
         entry.done(found)
@@ -70,7 +72,8 @@ impl Builder {
         platform: &Platform,
         inputs: &dyn Inputs,
         reporter: Reporter,
-    ) -> Result<BaseImage> {
+    ) -> Result<Found> {
+        inputs.permit().pull(&name.clone().with_default_tag())?;
         let (images, registries) = (&self.inner.images, &self.inner.config.registries);
         let auth = inputs.credentials(name.domain()).await;
         let mut name = name.clone();
@@ -89,7 +92,7 @@ impl Builder {
         blocking("reading a base image", move || read(&images, &pulled.image)).await
     }
 
-    async fn local_image(&self, name: &Reference, platform: &Platform) -> Result<Option<BaseImage>> {
+    async fn local_image(&self, name: &Reference, platform: &Platform) -> Result<Option<Found>> {
         let (images, name, platform) = (Arc::clone(&self.inner.images), name.to_string(), platform.clone());
         blocking("reading a base image", move || {
             let found = images
@@ -111,10 +114,12 @@ impl Builder {
     }
 }
 
-fn read(images: &Arc<Store>, id: &ImageId) -> Result<BaseImage> {
+/// An image with its layers, which are unpacked.
+type Found = (Image, Vec<LayerRef>);
+
+fn read(images: &Arc<Store>, id: &ImageId) -> Result<Found> {
     let layers = images.layers_of(id)?;
-    let image = images.image(id)?;
-    Ok(BaseImage { layers, config: image.config, manifest: Some(image.record.manifest.digest) })
+    Ok((images.image(id)?, layers))
 }
 
 /// The id, or its beginning, that a name may be: `FROM 1f93999d943b`.

@@ -86,6 +86,9 @@ pub enum Cause {
     /// Something that the client should have provided.
     #[error("{0}")]
     Client(String),
+    /// Something that the build's permit does not allow.
+    #[error("{0}")]
+    Refused(String),
     /// Something that this builder does not do.
     #[error("{0}")]
     Unsupported(String),
@@ -100,6 +103,9 @@ pub enum Cause {
         #[source]
         source: std::io::Error,
     },
+    /// The target needs this many stages.
+    #[error("the target needs {0} stages, and at most {most} are possible", most = crate::stages::MOST_STAGES)]
+    TooManyStages(usize),
     /// The build was given up.
     #[error("the build was cancelled while {0}")]
     Cancelled(&'static str),

@@ -104,7 +104,7 @@ impl Work {
         if opened.as_ref().is_ok_and(ForeignCache::is_empty) {
             entry.output(true, b"it has no steps of Gantry's builder\n".to_vec());
         }
-        entry.done(opened).ok()
+        entry.done(opened).ok().map(|cache| cache.with_keys(|key| self.tenant().turn(key)))
     }
 }
 
@@ -137,14 +137,14 @@ impl Builder {
         entry: &Entry,
     ) -> Result<Descriptor> {
         let images = Arc::clone(&self.inner.images);
-        let built = built.to_vec();
+        let (built, tenant) = (built.to_vec(), inputs.permit().tenant().clone());
         let begun = Timestamp::now();
         let packed = blocking("packing the cache", move || {
             // Steps of other stages belong to it, too: without their files, nobody finds the steps that copy from them.
             let mut keys: Vec<Digest> = built.iter().flat_map(|image| image.steps.iter().copied()).collect();
             keys.sort();
             keys.dedup();
-            Ok(images.pack_cache(&keys)?)
+            Ok(images.pack_cache(&keys, |key| tenant.turn(key))?)
         })
         .await?;
         entry.transfer("preparing build cache for export", 0, 0, begun, true);

@@ -4,6 +4,7 @@ use crate::config::Built;
 use crate::error::{Cause, Result};
 use crate::files::contexts::Context;
 use crate::journal::Journal;
+use crate::permit::Permit;
 use gantry_dockerfile::Demand;
 use gantry_engine::BoxFuture;
 use gantry_images::{Folder, RegistryAuth};
@@ -12,6 +13,9 @@ use std::sync::Arc;
 
 /// What the client of a build provides while it runs.
 pub trait Inputs: Send + Sync + 'static {
+    /// What the client may have of this node.
+    fn permit(&self) -> &dyn Permit;
+
     /// The files of the build context, or of a named one. `demand` tells which of them are needed.
     fn files<'a>(
         &'a self,

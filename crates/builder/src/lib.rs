@@ -8,6 +8,7 @@
 //! | module | what it has |
 //! |---|---|
 //! | [`request`], [`inputs`] | what a client asks for, and what only the client has: files, secrets, credentials |
+//! | `permit` | what a build may have of the node, and whose its kept results are |
 //! | `prepare` | the plan of a build, and what it needs for that |
 //! | `bases`, `sources` | images that stages begin with or copy from |
 //! | `stages`, `work` | stages side by side, each when what it needs exists, and what they share |
@@ -33,6 +34,7 @@ mod fetch;
 pub mod files;
 pub mod inputs;
 pub mod journal;
+mod permit;
 mod prepare;
 pub mod request;
 mod run;
@@ -49,6 +51,7 @@ pub use error::{Error, Result};
 pub use exchange::{CachePlace, CacheSource, CacheTarget};
 pub use inputs::Inputs;
 pub use journal::Journal;
+pub use permit::{Permit, Tenant};
 pub use prepare::Examined;
 pub use request::{Fresh, Request, Surroundings};
 pub use shown::Shown;

@@ -51,8 +51,10 @@ pub(crate) async fn run(
 ) -> Result<Draft> {
     let mut around = Around::of(work, run, trees).await?;
     let places = around.places();
+    let mut spec = spec(work, run, &mut around)?;
+    work.inputs.permit().run(&mut spec).await?;
     let request = TransientRequest {
-        spec: spec(work, run, &mut around)?,
+        spec,
         rootfs: Rootfs { lower: folders.to_vec(), upper: draft.upper(), work: draft.work() },
         stdin: false,
         files: std::mem::take(&mut around.files),

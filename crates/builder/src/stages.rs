@@ -13,6 +13,9 @@ use jiff::Timestamp;
 use std::sync::Arc;
 use tokio_util::task::AbortOnDropHandle;
 
+/// Each stage knows all earlier ones, so their memory grows with the square.
+pub(crate) const MOST_STAGES: usize = 2048;
+
 /// A build whose image is decided, but not built.
 pub struct Prepared {
     /// The stages that the target needs, and itself, each behind those that it needs.
@@ -41,6 +44,9 @@ impl Prepared {
 
     /// Runs all steps. The first failure ends the others, and so does dropping the future.
     pub async fn run(self) -> Result<Built> {
+        if self.stages.len() > MOST_STAGES {
+            return Err(Cause::TooManyStages(self.stages.len()).into());
+        }
         self.announce();
         let mut earlier = Earlier::new();
         for stage in &self.stages {
@@ -62,8 +68,9 @@ impl Prepared {
         }
         if self.work.request.has_cache {
             let mut cached = self.work.builder.inner.images.steps_in(&finished.layers, &steps);
-            if let Some(epoch) = self.work.epoch {
-                cached.iter_mut().for_each(|step| step.created = epoch);
+            for step in &mut cached {
+                step.key = self.work.tenant().turn(step.key);
+                step.created = self.work.epoch.unwrap_or(step.created);
             }
             config.cache = Some(cached);
         }

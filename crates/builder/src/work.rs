@@ -8,6 +8,7 @@ use crate::files::times::Rewrite;
 use crate::files::tree::Tree;
 use crate::inputs::Inputs;
 use crate::journal::Journal;
+use crate::permit::Tenant;
 use crate::request::Request;
 use crate::sources::{Cells, Images};
 use futures_util::future::{BoxFuture, Shared};
@@ -78,6 +79,11 @@ impl Work {
             done: Mutex::default(),
             hold: Arc::new(hold),
         }
+    }
+
+    /// For whom the results are kept.
+    pub fn tenant(&self) -> &Tenant {
+        self.inputs.permit().tenant()
     }
 
     /// The name of a stage; empty if it has none.

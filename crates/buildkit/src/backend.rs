@@ -65,7 +65,12 @@ pub trait Backend: Send + Sync + 'static {
     /// Removes parts of the build cache and tells which.
     fn prune(&self, prune: Prune) -> impl Future<Output = Result<Vec<Usage>, Failure>> + Send;
 
-    /// Learns that a build has ended; not told of builds by which clients only ask something.
+    /// Learns that a build is over, whatever its client says about it.
+    fn over(&self, build: &Build, failure: Option<&Failure>) {
+        let _ = (build, failure);
+    }
+
+    /// Gets the record of a build that has ended; not told of builds by which clients only ask something.
     fn ended(&self, record: Record) -> impl Future<Output = ()> + Send {
         let _ = record;
         async {}

@@ -4,9 +4,10 @@ use crate::exporter::Exporter;
 use crate::options::Cache;
 use crate::progress::Progress;
 use crate::session::{Session, SessionError, Sessions};
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
 
 /// One build, as its backend sees it.
@@ -20,6 +21,7 @@ struct Inner {
     order: Order,
     progress: Progress,
     stopped: CancellationToken,
+    note: OnceLock<Arc<dyn Any + Send + Sync>>,
 }
 
 /// What the client ordered beside the Dockerfile's options. It is known before anything is solved.
@@ -44,7 +46,7 @@ impl Build {
         progress: Progress,
         stopped: CancellationToken,
     ) -> Build {
-        Build(Arc::new(Inner { id, session, sessions, order, progress, stopped }))
+        Build(Arc::new(Inner { id, session, sessions, order, progress, stopped, note: OnceLock::new() }))
     }
 
     /// The id that the client chose.
@@ -65,6 +67,11 @@ impl Build {
     /// Fires when the client stops the build or vanishes, and when the build is over: nothing of it should go on after that.
     pub fn stopped(&self) -> &CancellationToken {
         &self.0.stopped
+    }
+
+    /// A place for what the backend keeps about this build, from one call to the next.
+    pub fn note(&self) -> &OnceLock<Arc<dyn Any + Send + Sync>> {
+        &self.0.note
     }
 
     /// The client's session. It may come later than the build, so it is waited for.

@@ -29,8 +29,8 @@ pub use history::{Change, Query, Record, Steps};
 pub use options::Options;
 pub use progress::{CANCELED, Progress, Watcher};
 pub use registry::Refused;
-pub use server::Server;
 pub use server::direct::{Direct, Told};
+pub use server::{Server, Space};
 pub use session::{Offer, Session, SessionError, Sessions};
 pub use usage::{Prune, Usage};
 

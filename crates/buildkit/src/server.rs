@@ -34,11 +34,32 @@ pub struct Server<B: Backend>(Arc<Shared<B>>);
 
 struct Shared<B: Backend> {
     backend: B,
+    space: Arc<Space<B::Output>>,
+}
+
+/// The sessions, builds and results that clients can name. Clients of different spaces know nothing of each other.
+pub struct Space<O> {
     sessions: Sessions,
-    builds: Arc<Registry<Arc<Running<B::Output>>>>,
-    results: Results<B::Output>,
+    builds: Arc<Registry<Arc<Running<O>>>>,
+    results: Results<O>,
     tasks: TaskTracker,
     stop: CancellationToken,
+}
+
+impl<O> Default for Space<O> {
+    fn default() -> Space<O> {
+        let (sessions, builds, results, tasks, stop) = Default::default();
+        Space { sessions, builds, results, tasks, stop }
+    }
+}
+
+impl<O> Space<O> {
+    /// Stops all builds, and ends when their backends have stopped.
+    pub async fn stop(&self) {
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
 }
 
 impl<B: Backend> Clone for Server<B> {
@@ -48,21 +69,24 @@ impl<B: Backend> Clone for Server<B> {
 }
 
 impl<B: Backend> Server<B> {
-    /// A server for this backend.
+    /// A server for this backend, with a space of its own.
     pub fn new(backend: B) -> Server<B> {
-        Server(Arc::new(Shared {
-            backend,
-            sessions: Sessions::default(),
-            builds: Arc::default(),
-            results: Results::default(),
-            tasks: TaskTracker::new(),
-            stop: CancellationToken::new(),
-        }))
+        Server::within(Arc::default(), backend)
+    }
+
+    /// A server whose clients meet those of other servers in a space. So each connection can have a backend of its own.
+    pub fn within(space: Arc<Space<B::Output>>, backend: B) -> Server<B> {
+        Server(Arc::new(Shared { backend, space }))
+    }
+
+    /// Its space.
+    pub fn space(&self) -> &Space<B::Output> {
+        &self.0.space
     }
 
     /// The sessions that builds find their clients in. Connections that were upgraded on `/session` go there.
     pub fn sessions(&self) -> &Sessions {
-        &self.0.sessions
+        &self.0.space.sessions
     }
 
     /// Serves a connection that was upgraded on `/grpc`, until it ends. How it ends says nothing: clients open some only to see whether
@@ -82,12 +106,5 @@ impl<B: Backend> Server<B> {
         if let Err(error) = served {
             tracing::trace!(error = %gantry_model::error::chain(&error), "a client's connection broke");
         }
-    }
-
-    /// Stops all builds, and ends when the backend has stopped.
-    pub async fn stop(&self) {
-        self.0.stop.cancel();
-        self.0.tasks.close();
-        self.0.tasks.wait().await;
     }
 }

@@ -6,10 +6,12 @@
 mod command;
 
 use crate::Builder;
+use crate::attest::bare;
 use crate::bases::blocking;
 use crate::error::{Result, io};
 use crate::files::contexts::Context;
 use crate::inputs::Inputs;
+use crate::permit::Tenant;
 use command::Caller;
 use gantry_dockerfile::Git;
 use gantry_linux::root::{Root, remove_tree_at};
@@ -24,12 +26,15 @@ use std::sync::Arc;
 pub(crate) struct Commit {
     git: Git,
     caller: Caller,
+    tenant: Tenant,
     /// Its full name.
     pub id: String,
 }
 
 /// Finds the commit that is meant.
 pub(crate) async fn find(builder: &Builder, git: &Git, inputs: &dyn Inputs) -> Result<Commit> {
+    // Submodules and redirects lead `git` anywhere.
+    inputs.permit().reach(&format!("the git repository {}", bare(&git.remote)))?;
     let caller = Caller::of(&git.remote, builder, inputs).await?;
     let id = match &git.reference {
         Some(reference) if is_commit(reference) => reference.clone(),
@@ -46,7 +51,7 @@ pub(crate) async fn find(builder: &Builder, git: &Git, inputs: &dyn Inputs) -> R
         Some(checksum) if !id.starts_with(checksum) => {
             Err(caller.failed(&format!("expected checksum to match {checksum}, got {id}")))
         }
-        _ => Ok(Commit { git: git.clone(), caller, id }),
+        _ => Ok(Commit { git: git.clone(), caller, tenant: inputs.permit().tenant().clone(), id }),
     }
 }
 
@@ -79,6 +84,7 @@ impl Commit {
         let keeps_git_dir = keeps_git_dir.unwrap_or_default();
         let key =
             format!("{remote}#{} {folder:?} {keeps_git_dir} {skips_submodules} {has_commit_time}", self.id);
+        let key = self.tenant.key(&key);
         if let Some(known) = builder.contexts().find(&key) {
             return Ok(known);
         }

@@ -40,7 +40,7 @@ impl Builder {
             let unfolded = async {
                 let file = got?;
                 let material = Material { uri: bare(url), algorithm: "sha256", digest: file.digest.hex() };
-                Ok(self.unfold(url, file).await?.with_material(material))
+                Ok(self.unfold(&inputs.permit().tenant().key(url), file).await?.with_material(material))
             };
             return entry.done(unfolded.await);
         };
@@ -54,8 +54,8 @@ impl Builder {
         entry.done(files.await)
     }
 
-    async fn unfold(&self, url: &str, file: web::File) -> Result<Arc<Context>> {
-        let (contexts, key) = (self.contexts().clone(), format!("{url} {}", file.digest));
+    async fn unfold(&self, key: &str, file: web::File) -> Result<Arc<Context>> {
+        let (contexts, key) = (self.contexts().clone(), format!("{key} {}", file.digest));
         blocking("unpacking a context", move || {
             let content = file.open()?;
             let failed = |source| Error::from(Cause::Io { act: "read", path: key.as_str().into(), source });

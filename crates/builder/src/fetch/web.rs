@@ -5,10 +5,10 @@
 use super::{check, http_time};
 use crate::Builder;
 use crate::error::{Cause, Error, Result};
-use crate::files::contexts::Context;
+use crate::files::contexts::{Context, Incoming};
 use crate::inputs::Inputs;
 use crate::journal::{Meter, Reporter};
-use gantry_images::client::{Download, Version, fetch_newer};
+use gantry_images::client::{ClientError, ConnectError, Download, Registries, Version, fetch_newer};
 use gantry_linux::root::FileTime;
 use gantry_model::build::{Entry, Kind};
 use gantry_model::digest::Digest;
@@ -69,8 +69,9 @@ pub(crate) async fn get(
     inputs: &dyn Inputs,
     reporter: &Reporter,
 ) -> Result<File> {
-    let contexts = builder.contexts();
-    let kept = contexts.find(url).and_then(|context| Some((About::of(&context)?, context)));
+    let key = inputs.permit().tenant().key(url);
+    let download = |newer| download(builder.contexts().receive(&key), url, newer, checksum, reporter);
+    let kept = builder.contexts().find(&key).and_then(|context| Some((About::of(&context)?, context)));
     let file = |about: About, context| File {
         context,
         digest: about.digest,
@@ -81,13 +82,13 @@ pub(crate) async fn get(
             return Ok(file(about, context));
         }
         return match ask(builder, url, &about.version, inputs).await? {
-            Some(newer) => download(builder, url, newer, checksum, reporter).await.map(|(a, c)| file(a, c)),
+            Some(newer) => download(newer).await.map(|(a, c)| file(a, c)),
             None => check(&about.digest, checksum).map(|()| file(about, context)),
         };
     }
     let missing = || Error::from(Cause::Client(format!("{url}: the server says that nothing has changed")));
     let newer = ask(builder, url, &Version::default(), inputs).await?.ok_or_else(missing)?;
-    download(builder, url, newer, checksum, reporter).await.map(|(about, context)| file(about, context))
+    download(newer).await.map(|(about, context)| file(about, context))
 }
 
 async fn ask(builder: &Builder, url: &str, known: &Version, inputs: &dyn Inputs) -> Result<Option<Download>> {
@@ -101,12 +102,21 @@ async fn ask(builder: &Builder, url: &str, known: &Version, inputs: &dyn Inputs)
         None => secret("HTTP_AUTH_TOKEN").await?.map(|token| format!("Bearer {token}")),
     };
     let registries = &builder.inner.config.registries;
-    let asked = fetch_newer(url, known, authorization.as_deref(), registries).await;
+    let ask = |registries| fetch_newer(url, known, authorization.as_deref(), registries);
+    let is_public_only = !inputs.permit().tenant().is_owner();
+    let first = Arc::new(Registries { is_public_only, ..Registries::clone(registries) });
+    let asked = match ask(&first).await {
+        Err(ClientError::Connect { source: ConnectError::NotPublic(host), .. }) => {
+            inputs.permit().reach(&format!("{host}, which is no public address"))?;
+            ask(registries).await
+        }
+        asked => asked,
+    };
     asked.map_err(|error| gantry_images::Error::from(error).into())
 }
 
 async fn download(
-    builder: &Builder,
+    mut incoming: Incoming,
     url: &str,
     download: Download,
     checksum: Option<&Digest>,
@@ -124,7 +134,6 @@ async fn download(
         modified: Timestamp::now(),
         xattrs: BTreeMap::new(),
     };
-    let mut incoming = builder.contexts().receive(url);
     // The record of what this is comes first by its name, but it is known only at the end.
     let about = incoming.entry(entry(ABOUT)).map_err(failed)?;
     let file = incoming.entry(entry(CONTENT)).map_err(failed)?;

@@ -238,6 +238,11 @@ impl Folder {
             let folder = &folders[folders.len() - 1];
             let found = if missing.is_empty() { folder.look(&name)? } else { None };
             match found {
+                None if folder.depth() + missing.len() > folder::DEEPEST => {
+                    return Err(TreeError::TooDeep(
+                        folder.path_of(&missing.first().cloned().unwrap_or(name)),
+                    ));
+                }
                 None => missing.push(name),
                 Some(entry) if entry.kind == FileType::Directory => folders.push(folder.enter(&entry)?),
                 Some(entry) if entry.kind == FileType::Symlink => {

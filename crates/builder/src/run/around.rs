@@ -93,7 +93,8 @@ impl Around {
                 }
                 let first = trees.get(from).filter(|_| *from != Source::Scratch);
                 let first = first.map(|tree| (Arc::clone(tree), path.clone()));
-                let cache = work.builder.inner.caches.take(id, *sharing, &mount.access, first).await?;
+                let id = work.tenant().key(id);
+                let cache = work.builder.inner.caches.take(&id, *sharing, &mount.access, first).await?;
                 self.bind(&mount.target, cache.content(), !mount.read_only);
                 self.caches.push((identity, cache));
             }

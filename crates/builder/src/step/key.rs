@@ -81,7 +81,7 @@ impl Key {
             operation.key().unwrap_or_default(),
             fetched.join("\n")
         );
-        Ok(Key { digest: Digest::of(text.as_bytes()), files })
+        Ok(Key { digest: work.tenant().turn(Digest::of(text.as_bytes())), files })
     }
 
     /// Whether the files are still those that the key was made of. Only folders of the host can change.

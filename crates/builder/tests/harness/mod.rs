@@ -83,6 +83,10 @@ fn told(error: std::io::Error) -> Error {
 }
 
 impl Inputs for Session {
+    fn permit(&self) -> &dyn gantry_builder::Permit {
+        gantry_builder::Tenant::OWNER
+    }
+
     fn files<'a>(
         &'a self,
         name: Option<&'a str>,

@@ -71,7 +71,7 @@ impl<B: Backend> Server<B> {
         let id = request.metadata().get(BUILD).and_then(|id| id.to_str().ok());
         let id =
             id.ok_or_else(|| Status::invalid_argument("the call does not say which build it belongs to"))?;
-        let running = self.0.builds.wait(id).await;
+        let running = self.0.space.builds.wait(id).await;
         let running = running.filter(|running| !running.build.stopped().is_cancelled());
         running.ok_or_else(|| Status::not_found(format!("there is no build {id:?}")))
     }
@@ -112,7 +112,7 @@ impl<B: Backend> LlbBridge for Server<B> {
 
     async fn evaluate(&self, request: Request<EvaluateRequest>) -> Result<Response<Empty>, Status> {
         let running = self.running(&request).await?;
-        let image = self.0.results.get(&request.into_inner().r#ref)?;
+        let image = self.0.space.results.get(&request.into_inner().r#ref)?;
         let (shared, tasks) = (Arc::clone(&self.0), running.tasks.clone());
         let work = async move { shared.evaluate(&running, image).await };
         tasks.spawn(work).await.map_err(|error| Status::internal(error.to_string()))??;
@@ -124,7 +124,7 @@ impl<B: Backend> LlbBridge for Server<B> {
         let request = request.into_inner();
         let returned = match request.error {
             Some(error) => Err(Failure::from_wire(error)),
-            None => ids(request.result).iter().map(|id| self.0.results.get(id)).collect(),
+            None => ids(request.result).iter().map(|id| self.0.space.results.get(id)).collect(),
         };
         running.give_back(returned);
         Ok(Response::new(Empty {}))
@@ -145,7 +145,7 @@ impl<B: Backend> LlbBridge for Server<B> {
         request: Request<ReadFileRequest>,
     ) -> Result<Response<ReadFileResponse>, Status> {
         let request = request.into_inner();
-        let image = self.0.results.get(&request.r#ref)?;
+        let image = self.0.space.results.get(&request.r#ref)?;
         let number = |value: i64| u64::try_from(value).unwrap_or_default();
         let range = request.range.map(|range| (number(range.offset), number(range.length)));
         let data = self.0.backend.read_file(&image, &request.path, range).await?;

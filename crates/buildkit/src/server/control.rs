@@ -40,10 +40,10 @@ impl<B: Backend> Control for Server<B> {
     }
 
     async fn solve(&self, request: Request<SolveRequest>) -> Result<Response<SolveResponse>, Status> {
-        let stopped = self.0.stop.child_token();
+        let stopped = self.0.space.stop.child_token();
         // This call is dropped when the client breaks it off.
         let _stop = stopped.clone().drop_guard();
-        let build = self.0.tasks.spawn(Arc::clone(&self.0).build(request.into_inner(), stopped));
+        let build = self.0.space.tasks.spawn(Arc::clone(&self.0).build(request.into_inner(), stopped));
         let exporter_response = build.await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(Response::new(SolveResponse { exporter_response }))
     }
@@ -64,7 +64,7 @@ impl<B: Backend> Control for Server<B> {
     ) -> Result<Response<Self::SessionStream>, Status> {
         let (metadata, _, incoming) = request.into_parts();
         let offer = Offer::read(&metadata.into_headers());
-        Ok(Response::new(tunnel::serve(self.0.sessions.clone(), offer, incoming).boxed()))
+        Ok(Response::new(tunnel::serve(self.0.space.sessions.clone(), offer, incoming).boxed()))
     }
 
     async fn disk_usage(
@@ -117,13 +117,13 @@ impl<B: Backend> Control for Server<B> {
 
 /// The news of a build that goes on, comes soon, or is in the history.
 pub(super) async fn watch<B: Backend>(shared: Arc<Shared<B>>, id: String) -> Result<StatusStream, Status> {
-    if shared.builds.get(&id).is_none()
+    if shared.space.builds.get(&id).is_none()
         && let Some(events) = shared.backend.replay(&id).await
     {
         return Ok(stream::iter([Ok(status::message(events))]).boxed());
     }
     let missing = || Status::not_found(format!("there is no build {id:?}"));
-    let running = shared.builds.wait(&id).await.ok_or_else(missing)?;
+    let running = shared.space.builds.wait(&id).await.ok_or_else(missing)?;
     let watcher = running.build.progress().watch();
     let watcher = watcher.ok_or_else(|| Status::resource_exhausted("too many clients watch this build"))?;
     Ok(news(watcher).boxed())

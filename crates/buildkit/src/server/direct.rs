@@ -35,7 +35,7 @@ pub enum Told {
 impl<B: Backend> Server<B> {
     /// Runs a build. Dropping the stream stops it.
     pub fn order(&self, direct: Direct) -> impl Stream<Item = Told> + Send + use<B> {
-        let stopped = self.0.stop.child_token();
+        let stopped = self.0.space.stop.child_token();
         let stop = stopped.clone().drop_guard();
         let names: Vec<String> = direct.names.iter().map(ToString::to_string).collect();
         let attrs = BTreeMap::from([("name".to_owned(), names.join(","))]);
@@ -47,7 +47,7 @@ impl<B: Backend> Server<B> {
             exporters: vec![Exporter { r#type: "moby".to_owned(), attrs }],
             ..SolveRequest::default()
         };
-        let build = self.0.tasks.spawn(Arc::clone(&self.0).build(request, stopped));
+        let build = self.0.space.tasks.spawn(Arc::clone(&self.0).build(request, stopped));
         let news = stream::once(control::watch(Arc::clone(&self.0), direct.id)).try_flatten();
         let news = news.filter_map(async |message| Some(Told::Status(message.ok()?.encode_to_vec())));
         let end = stream::once(async move {

@@ -95,7 +95,7 @@ impl<B: Backend> Shared<B> {
         };
         let (id, session) = (request.r#ref.clone(), request.session.clone());
         let running = Arc::new(Running {
-            build: Build::new(id, session, self.sessions.clone(), order, Progress::default(), stopped),
+            build: Build::new(id, session, self.space.sessions.clone(), order, Progress::default(), stopped),
             inputs: std::mem::take(&mut request.frontend_inputs),
             started: Timestamp::now(),
             returned: Mutex::new(Some(returned)),
@@ -103,18 +103,19 @@ impl<B: Backend> Shared<B> {
             solves: Arc::new(Semaphore::new(SOLVES)),
             tasks: TaskTracker::new(),
         });
-        let entry = self
-            .builds
-            .add(running.build.id(), Arc::clone(&running))
-            .map_err(|refused| Failure::new(format!("begin build {:?}: {refused}", running.build.id())))?;
+        let entry =
+            self.space.builds.add(running.build.id(), Arc::clone(&running)).map_err(|refused| {
+                Failure::new(format!("begin build {:?}: {refused}", running.build.id()))
+            })?;
         let outcome = match refusal {
             Some(failure) => Err(failure),
             None => self.conduct(&running, &request, result).await,
         };
         self.end(&running).await;
+        self.backend.over(&running.build, outcome.as_ref().err());
         // The client's call for the status may still be on its way.
-        let stop = self.stop.clone();
-        self.tasks.spawn(async move {
+        let stop = self.space.stop.clone();
+        self.space.tasks.spawn(async move {
             let _ = tokio::time::timeout(PATIENCE, stop.cancelled()).await;
             drop(entry);
         });
@@ -131,7 +132,7 @@ impl<B: Backend> Shared<B> {
         running.tasks.wait().await;
         running.build.progress().close(Timestamp::now());
         let results = running.results.lock().unwrap_or_else(PoisonError::into_inner).take();
-        self.results.remove(&results.unwrap_or_default());
+        self.space.results.remove(&results.unwrap_or_default());
     }
 
     /// Waits for the client's result, or solves the Dockerfile if the client leaves that to us, and exports.
@@ -173,7 +174,7 @@ impl<B: Backend> Shared<B> {
     ) -> Result<Solved<B::Output>, Failure> {
         let subject = match graph.filter(|graph| !graph.def.is_empty()) {
             None => Subject::Dockerfile,
-            Some(graph) => match self.results.read(graph)? {
+            Some(graph) => match self.space.results.read(graph)? {
                 Graph::Source(subject) => subject,
                 Graph::Image(image) => return self.keep(running, vec![image]),
             },
@@ -181,7 +182,7 @@ impl<B: Backend> Shared<B> {
         let options = Options::read(attributes).map_err(|error| Failure::of(&error))?;
         let mut images = BTreeMap::new();
         for (name, graph) in inputs {
-            let Graph::Image(image) = self.results.read(graph)? else {
+            let Graph::Image(image) = self.space.results.read(graph)? else {
                 return Err(Failure::new(format!(
                     "input {name:?} of the build is no result of this builder"
                 )));
@@ -224,7 +225,7 @@ impl<B: Backend> Shared<B> {
         }
         let mut kept = Vec::new();
         for image in images {
-            let id = self.results.add(Arc::clone(&image))?;
+            let id = self.space.results.add(Arc::clone(&image))?;
             results.push(id.clone());
             kept.push((id, image));
         }

@@ -80,7 +80,7 @@ async fn a_build_stops_when_its_client_goes() {
     let is_sleeping = |step: &Vertex| step.name.contains("sleep") && step.started.is_some();
     let steps = watcher.steps_until("b", is_sleeping, || build.abort()).await;
     assert!(steps.iter().any(|step| step.name.contains("sleep") && step.error == CANCELED), "{steps:?}");
-    server.stop().await;
+    server.space().stop().await;
 }
 
 #[tokio::test]

@@ -70,7 +70,9 @@ impl Caller {
             env.push(("SSH_AUTH_SOCK".into(), socket.into()));
         }
         let hosts = builder.inner.config.folder.join(HOSTS);
-        env.push(("GIT_SSH_COMMAND".into(), format!("{SSH}'{}'", hosts.display()).into()));
+        // ssh finds the keys of the daemon's account whatever HOME says. Those of the client's agent are still tried.
+        let keys = if inputs.permit().tenant().is_owner() { "" } else { " -o IdentityFile=none" };
+        env.push(("GIT_SSH_COMMAND".into(), format!("{SSH}'{}'{keys}", hosts.display()).into()));
         env.push(("GIT_CONFIG_COUNT".into(), settings.len().to_string().into()));
         for (number, (key, value)) in settings.into_iter().enumerate() {
             env.push((format!("GIT_CONFIG_KEY_{number}").into(), key.into()));

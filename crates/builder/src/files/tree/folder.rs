@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Each level needs descriptors and a part of the stack.
-const DEEPEST: usize = 256;
+pub(super) const DEEPEST: usize = 256;
 
 /// A folder of a tree.
 #[derive(Debug, Clone)]
@@ -157,6 +157,11 @@ impl Folder {
         Ok(entry.kind == FileType::CharacterDevice
             && self.origin() == Origin::Layers
             && is_overlay_whiteout(&self.stat(entry)?))
+    }
+
+    /// How many folders are above it in its tree.
+    pub(super) fn depth(&self) -> usize {
+        self.0.depth
     }
 
     /// Opens a folder in it.
@@ -307,6 +312,10 @@ impl Folder {
 
     /// Opens a regular file for reading.
     pub fn open(&self, entry: &Entry) -> Result<File> {
+        // Contexts and layers may have nodes of the host's devices, and the daemon could read those.
+        if entry.kind != FileType::RegularFile {
+            return Err(self.refused("open", &entry.name)(io::Error::other("it is no regular file")));
+        }
         // If somebody puts a fifo there meanwhile, the call must not wait for its writer.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         let opened = rustix::fs::openat(self.holder(entry), &entry.name, flags, Mode::empty());
