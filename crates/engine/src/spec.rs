@@ -5,6 +5,7 @@ pub(crate) mod limits;
 mod mounts;
 pub(crate) mod security;
 pub(crate) mod users;
+pub(crate) mod usual;
 
 use crate::error::{Result, parameter};
 use crate::record::Record;

@@ -27,6 +27,7 @@ use crate::folders::tree_size;
 use crate::locks::Locks;
 use crate::record::{Table, VolumeRecord};
 use crate::request::{Filters, Pruned, VolumeRequest, VolumeView};
+use crate::same;
 use gantry_model::container::check_volume_name;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -170,7 +171,9 @@ impl Volumes {
         anonymous: bool,
         owner: Option<&str>,
     ) -> Result<VolumeRecord> {
+        let check_owner = |other: &VolumeRecord| same::check("volume", &name, &other.labels, &request.labels);
         if let Some(known) = self.known(&name) {
+            check_owner(&known)?;
             let conflict = |what: String| Error::Conflict(format!("create {name}: conflict: {what}"));
             if !request.driver.is_empty() && request.driver != known.driver {
                 return Err(conflict(format!("volume already exists with driver {}", known.driver)));
@@ -184,8 +187,10 @@ impl Volumes {
         }
         let is_open = request.driver.is_empty() && request.options.is_empty() && !anonymous;
         let found = if is_open { self.locate(&name).await? } else { None };
+        found.iter().try_for_each(check_owner)?;
         let driver = if request.driver.is_empty() { LOCAL.to_owned() } else { request.driver };
         let mut labels = request.labels;
+        labels.remove(same::LABEL_SAME);
         if anonymous {
             labels.entry(ANONYMOUS.to_owned()).or_default();
         }
@@ -331,6 +336,15 @@ impl Volumes {
     /// Removes unused volumes: anonymous ones and, with the filter `all=true`, named ones too. Those of plug-ins stay:
     /// other nodes may use them.
     pub async fn prune(&self, filters: &Filters) -> Result<Pruned> {
+        self.prune_among(filters, |_, _| true).await
+    }
+
+    /// The same among the volumes whose name and labels are accepted.
+    pub async fn prune_among(
+        &self,
+        filters: &Filters,
+        accepts: impl Fn(&str, &BTreeMap<String, String>) -> bool,
+    ) -> Result<Pruned> {
         filter::only(filters, &["label", "label!", "all"])?;
         let all = filters.get("all").is_some_and(|v| v.iter().any(|v| v == "1" || v == "true"));
         let used = self.users();
@@ -339,7 +353,8 @@ impl Volumes {
             let chosen = (all || volume.anonymous)
                 && self.built_in(&volume.driver).is_some()
                 && !used.contains_key(&volume.name)
-                && filter::prunable(&volume.labels, volume.created, filters, None);
+                && filter::prunable(&volume.labels, volume.created, filters, None)
+                && accepts(&volume.name, &volume.labels);
             if !chosen {
                 continue;
             }

@@ -1,19 +1,23 @@
 //! Access: who may do what at the registry, and which challenge a client without the right gets.
 //!
 //! A registry is open to everybody, or to users with a password ([`Users`]), or to clients with an issuer's
-//! token ([`Tokens`]).
+//! token ([`Tokens`]). A [`Warden`] with users decides about everything that these settings do not allow in so many words.
+
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
 
-use crate::problem::Problem;
+use crate::problem::{BASIC, Problem};
 
 mod htpasswd;
 mod token;
+pub mod warden;
 
 pub use htpasswd::{HtpasswdError, Users};
 pub use token::{TokenError, Tokens};
+use warden::{Client, Deed, Free, Knock, Pass, Warden};
 
 /// Who may use the registry.
 #[derive(Debug, Default)]
@@ -23,6 +27,8 @@ pub struct Access {
     /// Whether everybody may read repositories whose names they know. Credentials that a client sends are
     /// checked anyway.
     pub anonymous_pull: bool,
+    /// Who else has users for it.
+    pub warden: Option<Arc<dyn Warden>>,
 }
 
 /// How clients show who they are.
@@ -83,12 +89,38 @@ impl Wanted {
 }
 
 impl Access {
-    /// Refuses who may not.
-    pub(crate) async fn check(
+    /// Refuses who may not. `knock` has no client yet.
+    pub(crate) async fn admit(
         &self,
         wanted: &Wanted,
         authorization: Option<&HeaderValue>,
-    ) -> Result<(), Problem> {
+        knock: Knock<'_>,
+    ) -> Result<Box<dyn Pass>, Problem> {
+        let Some(warden) = self.warden.as_ref().filter(|warden| warden.has_users()) else {
+            self.check(wanted, authorization).await?;
+            return Ok(Box::new(Free));
+        };
+        let own =
+            async |user, by| Client::Own { user, by, refusal: self.check(wanted, authorization).await.err() };
+        let client = match (&self.way, authorization.and_then(credentials)) {
+            _ if authorization.is_none() && self.anonymous_pull && wanted.only_reads() => {
+                return Ok(Box::new(Free));
+            }
+            (Way::Tokens(_), _) if authorization.is_none() => return Err(self.refusal(wanted, None)),
+            (Way::Tokens(_), _) => own(String::new(), "issuer").await,
+            (Way::Users(users), Some((user, _))) if users.knows(&user) => own(user, "htpasswd").await,
+            (_, Some((user, password))) => Client::Password { user, password },
+            (_, None) => Client::Anonymous,
+        };
+        // Nobody notes a pull, so it need not wait for a warden who is not ready.
+        if matches!((&client, knock.deed), (Client::Own { refusal: None, .. }, Deed::Pull(_))) {
+            return Ok(Box::new(Free));
+        }
+        warden.admit(Knock { client, ..knock }).await
+    }
+
+    /// Decides by the registry's own settings.
+    async fn check(&self, wanted: &Wanted, authorization: Option<&HeaderValue>) -> Result<(), Problem> {
         if matches!(self.way, Way::Open) {
             return Ok(());
         }
@@ -118,10 +150,20 @@ impl Access {
 
     fn refusal(&self, wanted: &Wanted, error: Option<&str>) -> Problem {
         let challenge = match &self.way {
-            Way::Open | Way::Users(_) => "Basic realm=\"Gantry registry\"".to_owned(),
+            Way::Open | Way::Users(_) => BASIC.to_owned(),
             Way::Tokens(tokens) => tokens.challenge(wanted.scope().as_deref(), error),
         };
         Problem::Unauthorized(challenge)
+    }
+}
+
+/// The name and the password in a header. A bearer's token is a password without a name.
+fn credentials(authorization: &HeaderValue) -> Option<(String, String)> {
+    let (scheme, value) = authorization.to_str().ok()?.split_once(' ')?;
+    match scheme.to_ascii_lowercase().as_str() {
+        "basic" => name_and_password(value),
+        "bearer" => Some((String::new(), value.trim().to_owned())),
+        _ => None,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Requests and answers of the distribution specification.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -18,6 +19,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use serde_json::json;
 
 use crate::Registry;
+use crate::access::warden::{Client, Deed, Knock, Pass};
 use crate::access::{Access, DELETE, PULL, PUSH, Scope, Wanted};
 use crate::manifest::{Author, Selector};
 use crate::problem::Problem;
@@ -130,19 +132,57 @@ impl Resource {
         }
         Wanted::Repositories(scopes)
     }
+
+    /// The same, for a warden.
+    fn deed<'a>(&self, wanted: &'a Wanted) -> Deed<'a> {
+        let Wanted::Repositories(scopes) = wanted else {
+            return if *wanted == Wanted::Base { Deed::LogIn } else { Deed::List };
+        };
+        let name = &scopes[0].repository;
+        match scopes[0].actions {
+            actions if actions == PULL => Deed::Pull(name),
+            actions if actions == DELETE => Deed::Delete(name),
+            _ if matches!(self, Resource::Manifest(..)) => Deed::Push(name),
+            _ => Deed::Upload(name),
+        }
+    }
 }
 
 async fn guarded(registry: Arc<Registry>, access: &Access, request: Request) -> Result<Response> {
     let resource = Resource::parse(request.uri().path())?;
     let wanted = resource.wanted(request.method(), request.uri());
-    access.check(&wanted, request.headers().get(AUTHORIZATION)).await?;
+    let knock = Knock {
+        peer: request.extensions().get().copied().unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+        request: format!("{} {}", request.method(), request.uri().path()),
+        deed: resource.deed(&wanted),
+        client: Client::Anonymous,
+    };
+    let pass: Arc<dyn Pass> =
+        match (access.admit(&wanted, request.headers().get(AUTHORIZATION), knock).await, &resource) {
+            // A push begins so, and this answer has no body for the reason. The upload that follows has one.
+            (Err(Problem::Denied(_)), Resource::Blob(_, digest)) if request.method() == Method::HEAD => {
+                return Err(Problem::BlobUnknown(digest.to_string()));
+            }
+            (pass, _) => pass?.into(),
+        };
+    let answer = admitted(registry, resource, Arc::clone(&pass), request).await;
+    pass.end(answer.as_ref().map_or_else(Problem::status, Response::status));
+    answer
+}
+
+async fn admitted(
+    registry: Arc<Registry>,
+    resource: Resource,
+    pass: Arc<dyn Pass>,
+    request: Request,
+) -> Result<Response> {
     match *request.method() {
-        Method::GET | Method::HEAD => route(registry, resource, request).await,
+        Method::GET | Method::HEAD => route(registry, resource, pass, request).await,
         _ if registry.is_read_only => Err(Problem::ReadOnly("it is read-only")),
         Method::POST | Method::PUT if registry.cache.is_some() => Err(Problem::ReadOnly("it is a cache")),
         // A change goes on if its client leaves, so that an upload keeps what has arrived.
         _ => {
-            let done = tokio::spawn(route(registry, resource, request)).await;
+            let done = tokio::spawn(route(registry, resource, pass, request)).await;
             done.map_err(|error| Problem::Storage(Box::new(error)))?
         }
     }
@@ -152,17 +192,22 @@ fn author(request: &Request) -> Author {
     if request.headers().contains_key(REPLICATED) { Author::Registry } else { Author::Client }
 }
 
-async fn route(registry: Arc<Registry>, resource: Resource, request: Request) -> Result<Response> {
+async fn route(
+    registry: Arc<Registry>,
+    resource: Resource,
+    pass: Arc<dyn Pass>,
+    request: Request,
+) -> Result<Response> {
     let method = request.method().clone();
     let head = method == Method::HEAD;
     match (resource, method) {
         (Resource::Base, Method::GET | Method::HEAD) => Ok(axum::Json(json!({})).into_response()),
-        (Resource::Catalog, Method::GET) => catalog(registry, request.uri().clone()).await,
+        (Resource::Catalog, Method::GET) => catalog(registry, &*pass, request.uri().clone()).await,
         (Resource::Blob(name, digest), Method::GET | Method::HEAD) => {
             get_blob(&registry, name, digest, request.headers(), head).await
         }
         (Resource::Blob(name, digest), Method::DELETE) => delete_blob(registry, name, digest).await,
-        (Resource::Uploads(name), Method::POST) => start_upload(registry, name, request).await,
+        (Resource::Uploads(name), Method::POST) => start_upload(registry, name, &*pass, request).await,
         (Resource::Upload(name, id), method) => upload(registry, name, id, method, request).await,
         (Resource::Manifest(name, selector), Method::GET | Method::HEAD) => {
             get_manifest(registry, name, selector, head).await
@@ -280,12 +325,21 @@ async fn delete_blob(registry: Arc<Registry>, name: Name, digest: Digest) -> Res
     Ok(StatusCode::ACCEPTED.into_response())
 }
 
-async fn start_upload(registry: Arc<Registry>, name: Name, request: Request) -> Result<Response> {
+async fn start_upload(
+    registry: Arc<Registry>,
+    name: Name,
+    pass: &dyn Pass,
+    request: Request,
+) -> Result<Response> {
     if let Some(mount) = query(request.uri(), "mount") {
         let digest = digest_of(Some(mount))?;
         let from = query(request.uri(), "from").map(|from| Name::parse(&from)).transpose()?;
         let target = name.clone();
-        if registry.blocking(move |registry| registry.mount(&target, &digest, from.as_ref())).await? {
+        // Clients try sources by themselves. One that they may not read is as one without the blob, so they send it.
+        let is_seen = pass.sees(from.as_ref().unwrap_or(&name).as_str());
+        if is_seen
+            && registry.blocking(move |registry| registry.mount(&target, &digest, from.as_ref())).await?
+        {
             return Ok(created_blob(&name, &digest));
         }
     }
@@ -461,7 +515,7 @@ fn listing(body: serde_json::Value, link: Option<HeaderValue>) -> Response {
     response
 }
 
-async fn catalog(registry: Arc<Registry>, uri: Uri) -> Result<Response> {
+async fn catalog(registry: Arc<Registry>, pass: &dyn Pass, uri: Uri) -> Result<Response> {
     let filled = |registry: &Registry| {
         let mut names = Vec::new();
         for name in registry.repositories.names()? {
@@ -472,7 +526,8 @@ async fn catalog(registry: Arc<Registry>, uri: Uri) -> Result<Response> {
         }
         Ok(names)
     };
-    let names = registry.blocking(filled).await?;
+    let mut names = registry.blocking(filled).await?;
+    names.retain(|name| pass.sees(name));
     let (names, link) = page(&uri, names)?;
     Ok(listing(json!({"repositories": names}), link))
 }

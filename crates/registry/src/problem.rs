@@ -9,6 +9,9 @@ use http::header::WWW_AUTHENTICATE;
 use http::{HeaderValue, StatusCode};
 use serde_json::json;
 
+/// The challenge that asks for a name and a password.
+pub(crate) const BASIC: &str = "Basic realm=\"Gantry registry\"";
+
 /// Why a request is refused. The message is for the client.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
@@ -65,13 +68,19 @@ pub enum Problem {
     /// The client has not shown that it may do this; the text is the challenge.
     #[error("authentication required")]
     Unauthorized(String),
+    /// The warden does not know the client, and says why.
+    #[error("{0}")]
+    Stranger(String),
+    /// The client has guessed too often.
+    #[error("{0}")]
+    TooMany(String),
     /// The client went away or sent a malformed body.
     #[error("the request's body could not be read")]
     Body(#[source] io::Error),
     /// This registry takes no changes; the text says why.
     #[error("this registry takes no pushes: {0}")]
     ReadOnly(&'static str),
-    /// Another registry has refused.
+    /// The warden or another registry has refused.
     #[error("{0}")]
     Denied(String),
     /// The request may succeed later; the text says what it waits for.
@@ -94,7 +103,8 @@ impl Problem {
         matches!(self, Problem::Waiting(_))
     }
 
-    fn status(&self) -> StatusCode {
+    /// The status of its answer.
+    pub fn status(&self) -> StatusCode {
         match self {
             Problem::BlobUnknown(_)
             | Problem::UploadUnknown
@@ -110,7 +120,8 @@ impl Problem {
             | Problem::Body(_) => StatusCode::BAD_REQUEST,
             Problem::OutOfOrder { .. } | Problem::Range(_) => StatusCode::RANGE_NOT_SATISFIABLE,
             Problem::ManifestTooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
-            Problem::Unauthorized(_) => StatusCode::UNAUTHORIZED,
+            Problem::Unauthorized(_) | Problem::Stranger(_) => StatusCode::UNAUTHORIZED,
+            Problem::TooMany(_) => StatusCode::TOO_MANY_REQUESTS,
             Problem::Denied(_) => StatusCode::FORBIDDEN,
             Problem::Unsupported | Problem::ReadOnly(_) => StatusCode::METHOD_NOT_ALLOWED,
             Problem::Waiting(_) | Problem::Taken(_) => StatusCode::SERVICE_UNAVAILABLE,
@@ -132,7 +143,8 @@ impl Problem {
             Problem::ManifestTooLarge(_) => "SIZE_INVALID",
             Problem::NameInvalid => "NAME_INVALID",
             Problem::NameUnknown(_) => "NAME_UNKNOWN",
-            Problem::Unauthorized(_) => "UNAUTHORIZED",
+            Problem::Unauthorized(_) | Problem::Stranger(_) => "UNAUTHORIZED",
+            Problem::TooMany(_) => "TOOMANYREQUESTS",
             // This is the distribution project's code, because the specification has none.
             Problem::PageSize(_) => "PAGINATION_NUMBER_INVALID",
             Problem::Waiting(_) | Problem::Taken(_) => "UNAVAILABLE",
@@ -179,9 +191,12 @@ impl IntoResponse for Problem {
         }
         let body = json!({"errors": [{"code": self.code(), "message": self.to_string(), "detail": null}]});
         let mut response = (self.status(), Json(body)).into_response();
-        if let Problem::Unauthorized(challenge) = &self
-            && let Ok(value) = HeaderValue::from_str(challenge)
-        {
+        let challenge = match &self {
+            Problem::Unauthorized(challenge) => Some(challenge.as_str()),
+            Problem::Stranger(_) => Some(BASIC),
+            _ => None,
+        };
+        if let Some(Ok(value)) = challenge.map(HeaderValue::from_str) {
             response.headers_mut().insert(WWW_AUTHENTICATE, value);
         }
         response

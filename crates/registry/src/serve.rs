@@ -1,5 +1,6 @@
 //! Serving: the connections of clients, and the tasks that run beside them.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,13 +76,17 @@ impl Registry {
     }
 }
 
-async fn serve_until(mut listener: impl Listener, router: axum::Router, stop: CancellationToken) {
+async fn serve_until(
+    mut listener: impl Listener<Addr = SocketAddr>,
+    router: axum::Router,
+    stop: CancellationToken,
+) {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().max_buf_size(BUFFER);
     let open = GracefulShutdown::new();
-    while let Some((stream, _)) = stop.run_until_cancelled(listener.accept()).await {
-        let connection =
-            builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router.clone()));
+    while let Some((stream, peer)) = stop.run_until_cancelled(listener.accept()).await {
+        let router = router.clone().layer(axum::Extension(peer.ip()));
+        let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
         tokio::spawn(open.watch(connection.into_owned()));
     }
     drop(listener);

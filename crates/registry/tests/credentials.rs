@@ -13,9 +13,12 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use futures_util::future::BoxFuture;
 use gantry_images::error::Result;
 use gantry_images::{PullOptions, Pulled, Pushed, RegistryAuth, Store, login};
 use gantry_model::reference::Reference;
+use gantry_registry::access::warden::{Client, Knock, Pass, Warden};
+use gantry_registry::problem::Problem;
 use gantry_registry::{Access, Front, Options, Tokens, Users, Way};
 use http_body_util::BodyExt;
 use ring::rand::SystemRandom;
@@ -43,7 +46,7 @@ fn users(folder: &std::path::Path) -> Users {
 
 async fn with_users(anonymous_pull: bool) -> Server {
     let folder = scratch();
-    let access = Access { way: Way::Users(users(folder.path())), anonymous_pull };
+    let access = Access { way: Way::Users(users(folder.path())), anonymous_pull, warden: None };
     Server::start_behind(Options::default(), Front { tls: None, access }).await
 }
 
@@ -137,7 +140,7 @@ impl Issuer {
         let address = serve(axum::Router::new().fallback(give_token).with_state(Arc::clone(&issuer))).await;
         let realm = format!("http://{address}/token");
         let tokens = Tokens::open(realm, "gantry test", "issuer", &certificate).expect("tokens");
-        (issuer, Front { tls: None, access: Access { way: Way::Tokens(tokens), anonymous_pull: false } })
+        (issuer, Front { tls: None, access: Access { way: Way::Tokens(tokens), ..Access::default() } })
     }
 
     fn token(&self, access: serde_json::Value) -> String {
@@ -382,4 +385,54 @@ async fn a_storage_behind_a_redirect_sees_no_credentials_and_gets_none() {
         assert!(seen.iter().all(|request| !request.contains("authorization")), "{seen:?}");
     }
     assert!(issuer.asked().is_empty(), "who is redirected to can't ask for the password");
+}
+
+/// Has users, refuses everybody whom it has to decide about, and says who that was.
+#[derive(Debug)]
+struct Strict;
+
+impl Warden for Strict {
+    fn has_users(&self) -> bool {
+        true
+    }
+
+    fn admit<'a>(&'a self, knock: Knock<'a>) -> BoxFuture<'a, std::result::Result<Box<dyn Pass>, Problem>> {
+        let who = match knock.client {
+            Client::Anonymous => "nobody".to_owned(),
+            Client::Password { user, .. } => format!("the warden's {user}"),
+            Client::Own { by, refusal, .. } => {
+                format!("{} by {by}", if refusal.is_some() { "refused" } else { "allowed" })
+            }
+        };
+        Box::pin(async move { Err(Problem::Denied(format!("{who}: {:?}", knock.deed))) })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_warden_decides_what_the_own_settings_leave_open() {
+    let folder = scratch();
+    let access = Access {
+        way: Way::Users(users(folder.path())),
+        anonymous_pull: true,
+        warden: Some(Arc::new(Strict)),
+    };
+    let server = Server::start_behind(Options::default(), Front { tls: None, access }).await;
+    let unknown = "repository name a not known to registry";
+    for (login, method, path, message) in [
+        ("", "GET", "/v2/a/tags/list", unknown),
+        ("", "GET", "/v2/_catalog", "nobody: List"),
+        ("", "POST", "/v2/a/blobs/uploads/", r#"nobody: Upload("a")"#),
+        ("user:geheim", "GET", "/v2/a/tags/list", unknown),
+        ("user:geheim", "PUT", "/v2/a/manifests/1", r#"allowed by htpasswd: Push("a")"#),
+        ("user:falsch", "GET", "/v2/a/tags/list", r#"refused by htpasswd: Pull("a")"#),
+        ("anna:geheim", "DELETE", "/v2/a/manifests/1", r#"the warden's anna: Delete("a")"#),
+    ] {
+        let basic = format!("Basic {}", STANDARD.encode(login));
+        let headers = Vec::from_iter((!login.is_empty()).then_some(("authorization", basic.as_str())));
+        assert_eq!(
+            server.send(method, path, &headers, b"").await.message(),
+            message,
+            "{login} {method} {path}"
+        );
+    }
 }

@@ -107,6 +107,16 @@ impl Rule {
         }
     }
 
+    /// Whether it names a host, by itself or by a pattern. A pattern that fits every host names none.
+    pub fn names(&self, host: &str) -> bool {
+        match self {
+            Self::Host(own) => own == host,
+            Self::HostPattern(pattern) => pattern.is_match(host) && !pattern.is_match("any.invalid"),
+            Self::All(rules) | Self::Any(rules) => rules.iter().any(|rule| rule.names(host)),
+            _ => false,
+        }
+    }
+
     /// Reads a rule.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut reader = Reader { rest: text, depth: 0 };

@@ -44,6 +44,8 @@ impl Containers {
         endpoints::check_shared(&spec)?;
         let image = request.image_id.as_ref().unwrap_or(&spec.image);
         let image = self.image_for(image, request.platform.as_deref())?;
+        crate::same::check_image(&spec.image, &image.program.labels, &spec.program.labels)?;
+        self.check_same(&mut spec)?;
         spec.program = merge::merge(spec.program, &image.program)?;
         let mut warnings: Vec<String> = image.warning.into_iter().collect();
         self.complete(&mut spec, &mut warnings)?;
@@ -175,7 +177,7 @@ impl Containers {
         self.volumes.drop_of(id.as_str()).await;
     }
 
-    fn image_for(&self, name: &str, platform: Option<&str>) -> Result<ImageFor> {
+    pub(super) fn image_for(&self, name: &str, platform: Option<&str>) -> Result<ImageFor> {
         if name.is_empty() {
             return Err(parameter("no image specified"));
         }
@@ -258,7 +260,7 @@ impl Containers {
 
     /// Finds a container that a create request refers to. If it does not exist, the error is a bad parameter:
     /// after "not found" on create, clients would pull the image.
-    fn named_in_request(&self, reference: &str) -> Result<Arc<Container>> {
+    pub(super) fn named_in_request(&self, reference: &str) -> Result<Arc<Container>> {
         self.directory.find(reference).map_err(|error| match error {
             Error::NoSuchContainer(_) => Error::Parameter(error.to_string()),
             other => other,
@@ -298,10 +300,10 @@ impl Containers {
 }
 
 /// The data that a container takes from its image.
-struct ImageFor {
-    id: String,
+pub(super) struct ImageFor {
+    pub id: String,
     os: String,
-    program: Program,
+    pub program: Program,
     warning: Option<String>,
 }
 

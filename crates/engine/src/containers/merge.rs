@@ -3,6 +3,14 @@
 use crate::error::{Result, parameter};
 use gantry_model::container::{HealthCheck, Program, clean_path};
 
+/// Whether a label ties a container to a task, a run or a function. The daemon acts on these, so no image may bring them along.
+pub fn is_own_label(key: &str) -> bool {
+    key.starts_with("com.docker.swarm.")
+        || key.starts_with("gantry.task.")
+        || key.starts_with(crate::same::LABEL_SAME)
+        || matches!(key, "gantry.run" | "gantry.function.host")
+}
+
 /// The user's program settings, with the image's values where the user set none.
 pub(crate) fn merge(mut user: Program, image: &Program) -> Result<Program> {
     user.env = merge_env(&user.env, &image.env);
@@ -10,7 +18,7 @@ pub(crate) fn merge(mut user: Program, image: &Program) -> Result<Program> {
     take_if_empty(&mut user.working_dir, &image.working_dir);
     user.exposed_ports.extend(&image.exposed_ports);
     user.volumes.extend(image.volumes.iter().cloned());
-    for (key, value) in &image.labels {
+    for (key, value) in image.labels.iter().filter(|(key, _)| !is_own_label(key)) {
         user.labels.entry(key.clone()).or_insert_with(|| value.clone());
     }
     if user.stop_signal.as_deref().unwrap_or_default().is_empty() {

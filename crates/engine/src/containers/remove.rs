@@ -18,6 +18,7 @@ use gantry_model::container::ContainerStatus;
 use gantry_model::container::MountSource as Source;
 use gantry_model::id::ContainerId;
 use jiff::Timestamp;
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -180,6 +181,15 @@ impl Containers {
 
     /// Removes containers that do not run. Filters: until, label, label!.
     pub async fn prune(&self, filters: &Filters) -> Result<Pruned> {
+        self.prune_among(filters, |_, _| true).await
+    }
+
+    /// The same among the containers whose name and labels are accepted.
+    pub async fn prune_among(
+        &self,
+        filters: &Filters,
+        accepts: impl Fn(&str, &BTreeMap<String, String>) -> bool,
+    ) -> Result<Pruned> {
         filter::only(filters, &["until", "label", "label!"])?;
         let until = filter::until(filters, Timestamp::now())?;
         let mut pruned = Pruned::default();
@@ -190,6 +200,7 @@ impl Containers {
                     record.state.status,
                     ContainerStatus::Created | ContainerStatus::Exited | ContainerStatus::Dead
                 ) && filter::prunable(&record.spec.program.labels, record.created, filters, until)
+                    && accepts(&record.name, &record.spec.program.labels)
             };
             if !chosen {
                 continue;

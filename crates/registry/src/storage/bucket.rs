@@ -271,8 +271,13 @@ impl Storage for InBucket {
         Ok(())
     }
 
+    /// The process is about to end, and its runtime with it. A lease that stays runs out by itself.
     fn release(&self) -> Result<()> {
-        self.wait(self.0.lease.release())
+        let released =
+            self.wait(async { tokio::time::timeout(Duration::from_secs(2), self.0.lease.release()).await });
+        released.unwrap_or_else(|_| {
+            Err(Problem::Waiting("the bucket does not answer: its lease runs out by itself".to_owned()))
+        })
     }
 
     /// Lists that show a mark of this process show what earlier processes have written. A mark that is not shown in time

@@ -145,7 +145,7 @@ async fn the_cache_logs_in_and_has_signatures_too() {
         upstream.put_manifest("a", "signed", OCI_MANIFEST, signature.to_string().as_bytes()).await;
     let users = folder.path().join("users");
     std::fs::write(&users, format!("anna:{}\n", bcrypt::hash("geheim", 4).expect("a hash"))).expect("write");
-    let access = Access { way: Way::Users(Users::open(&users).expect("users")), anonymous_pull: false };
+    let access = Access { way: Way::Users(Users::open(&users).expect("users")), ..Access::default() };
     let upstream = upstream.restart_behind(Setup::default(), Front { tls: None, access }).await;
     let (proxy, credentials) = (Proxy::before(upstream.address).await, folder.path().join("config.json"));
     let with = async |password: &str| {

@@ -134,10 +134,10 @@ fn complete(
     };
     let has_tls = !router.at("tls").is_empty()
         && router.text("tls").is_none_or(|value| !value.eq_ignore_ascii_case("false"));
-    let mut steps = Vec::new();
+    let (mut steps, mut left) = (Vec::new(), MOST_MIDDLEWARES);
     for reference in router.list("middlewares") {
         let reference = reference.split('@').next().unwrap_or_default().to_ascii_lowercase();
-        for step in chain(&reference, named, complaints, 0)? {
+        for step in chain(&reference, named, complaints, &mut left)? {
             steps.push(step);
         }
     }
@@ -145,23 +145,26 @@ fn complete(
     Ok(Route { priority, doors, steps, target: target(labels, router.text("service"))?, ..route })
 }
 
+/// The most middlewares of one route, with those in its chains. Chains of chains grow fast.
+const MOST_MIDDLEWARES: usize = 100;
+
 /// The steps behind a name, with those of the chains in it.
 fn chain(
     name: &str,
     named: &Named,
     complaints: &mut Vec<String>,
-    depth: usize,
+    left: &mut usize,
 ) -> Result<Vec<Arc<Step>>, String> {
-    if depth > 8 {
-        return Err(format!("the chains of middleware {name} have no end"));
-    }
+    *left = left.checked_sub(1).ok_or_else(|| {
+        format!("the chains of middleware {name} have no end, or more than {MOST_MIDDLEWARES} links")
+    })?;
     let steps = named.steps.get(name).ok_or_else(|| format!("middleware {name} {NOT_DEFINED}"))?;
     let mut all = Vec::new();
     for step in steps.as_ref().map_err(Clone::clone)? {
         match &**step {
             Step::Chain(names) => {
                 for name in names {
-                    all.extend(chain(name, named, complaints, depth + 1)?);
+                    all.extend(chain(name, named, complaints, left)?);
                 }
             }
             Step::Nothing(why) => complaints.push(format!("middleware {name}: {why}")),

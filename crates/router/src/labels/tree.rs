@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+/// The rest of a key with more dots is one word. Each level takes room on the stack.
+const DEEPEST: usize = 16;
+
 /// A part of the labels.
 #[derive(Debug, Default)]
 pub struct Tree {
@@ -14,7 +17,7 @@ impl Tree {
     pub fn of(labels: &BTreeMap<String, String>, first: &str) -> Self {
         let mut root = Self::default();
         for (key, value) in labels {
-            let mut words = key.split('.');
+            let mut words = key.splitn(DEEPEST, '.');
             if !words.next().is_some_and(|word| word.eq_ignore_ascii_case(first)) {
                 continue;
             }
