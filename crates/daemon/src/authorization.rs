@@ -4,6 +4,7 @@
 use crate::daemon::Daemon;
 use crate::http::ApiError;
 use crate::http::error::chain;
+use crate::rights::Actor;
 use crate::server::peer::Client;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
@@ -13,6 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gantry_plugin::Kind;
+use gantry_rights::Identity;
 use http::{HeaderMap, Method, StatusCode, header};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::{Deserialize, Serialize};
@@ -72,7 +74,7 @@ pub async fn guard(State(daemon): State<Arc<Daemon>>, request: Request, next: Ne
 async fn guarded(daemon: &Daemon, request: Request, next: Next) -> Result<Response, ApiError> {
     let (head, mut body) = request.into_parts();
     let mut question = Question::of(&head);
-    let has_credentials = head.uri.path() == "/auth";
+    let has_credentials = has_credentials(head.uri.path());
     if !takes_archive(&head.method, head.uri.path()) && !has_credentials {
         let whole = read(body).await?;
         question.request_body = STANDARD.encode(&whole);
@@ -108,6 +110,18 @@ async fn guarded(daemon: &Daemon, request: Request, next: Next) -> Result<Respon
 
 const JSON: &str = "application/json";
 
+/// Whether a password or a token is in an endpoint's request or answer.
+fn has_credentials(path: &str) -> bool {
+    let parts: Vec<&str> = path.split('/').skip(1).collect();
+    matches!(
+        parts.as_slice(),
+        ["auth"]
+            | ["gantry", "login" | "providers", ..]
+            | ["gantry", "users" | "tokens"]
+            | ["gantry", "users", _, "password"]
+    )
+}
+
 /// Whether an endpoint's body is an archive. The endpoint decides that, never a header that the client chooses.
 fn takes_archive(method: &Method, path: &str) -> bool {
     let parts: Vec<&str> = path.split('/').skip(1).collect();
@@ -116,6 +130,7 @@ fn takes_archive(method: &Method, path: &str) -> bool {
         (
             &Method::POST,
             ["build"]
+                | ["gantry", "build", "archive"]
                 | ["images", "create" | "load"]
                 | ["plugins", "create"]
                 | ["gantry", "store", "restore"]
@@ -166,23 +181,29 @@ impl Question {
             ..Self::default()
         };
         match head.extensions.get() {
-            Some(Client::Tls(chain)) => {
+            Some(Client::Tls(chain, _)) if !chain.is_empty() => {
                 question.user =
                     chain.first().and_then(|own| common_name(own)).unwrap_or_else(|| "unnamed".to_owned());
                 question.authentication = "TLS";
                 question.request_peer_certificates =
                     chain.iter().map(|der| STANDARD.encode(pem(der))).collect();
             }
-            Some(Client::Cluster) => {
+            Some(Client::Cluster | Client::Introduced(_)) => {
                 (question.user, question.authentication) = (OF_CLUSTER.to_owned(), "cluster")
             }
-            Some(Client::Local(_)) | None => {}
+            _ => {}
+        }
+        // A user of the cluster goes by its name there, whichever way it has come.
+        if let Some(actor) = head.extensions.get::<Actor>().filter(|actor| actor.identity != Identity::Root) {
+            question.user = actor.name();
+            question.authentication =
+                if question.authentication.is_empty() { "gantry" } else { question.authentication };
         }
         question
     }
 }
 
-fn common_name(certificate: &[u8]) -> Option<String> {
+pub(crate) fn common_name(certificate: &[u8]) -> Option<String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let name = parsed.subject().iter_common_name().last()?.as_str().ok()?;
     Some(name.to_owned()).filter(|name| !name.is_empty())

@@ -5,6 +5,7 @@
 //! | [`backend`] | answers BuildKit's clients (`/grpc`) |
 //! | [`classic`] | answers `POST /build` |
 //! | [`here`] | answers `gantry build` on the same machine |
+//! | `tenants` | keeps the sessions, builds and history of clients with different rights apart |
 //! | `client` | gets from a client's session what only the client has: files, secrets, an SSH agent, credentials |
 //! | `recipe` | a Dockerfile with what lies beside it, and the request that it makes with a client's options |
 //! | `running` | a build that runs while its client still talks |
@@ -31,8 +32,12 @@ mod history;
 mod recipe;
 mod running;
 mod steps;
+mod tenants;
+
+pub use tenants::Tenants;
 
 use crate::pull::Puller;
+use crate::rights::admission::build::Pass;
 use gantry_builder::error::Cause;
 use gantry_builder::{Attestations, Builder, Built, Inputs, Journal, Result};
 use gantry_engine::{Engine, Event};
@@ -76,11 +81,13 @@ impl Node {
     /// Records an image with what is to be stated about it, and gives it these names.
     async fn put(
         &self,
+        pass: &Pass,
         images: &[Arc<Built>],
         names: &[Reference],
         wanted: &Attestations,
     ) -> Result<ImageId> {
-        let id = match images {
+        let images = images.iter().map(|image| pass.image(image, names)).collect::<Result<Vec<_>>>()?;
+        let id = match images.as_slice() {
             [image] => self.record(image, names, wanted).await?,
             images => {
                 let mut ids = Vec::new();
@@ -110,16 +117,23 @@ impl Node {
     }
 
     /// Records images that leave the node and are not to stay.
-    async fn lend(&self, images: &[Arc<Built>], wanted: &Attestations) -> Result<Lent> {
+    async fn lend(&self, pass: &Pass, images: &[Arc<Built>], wanted: &Attestations) -> Result<Lent> {
         let mut lent = Lent { ids: Vec::new(), images: Arc::clone(&self.images) };
         for image in images {
-            lent.ids.push(self.record(image, &[], wanted).await?);
+            lent.ids.push(self.record(&pass.image(image, &[])?, &[], wanted).await?);
         }
         Ok(lent)
     }
 
     /// Pushes an image of this node under one of its names.
-    async fn push(&self, name: &Reference, client: &dyn Inputs, journal: &Journal) -> Result<Pushed> {
+    async fn push(
+        &self,
+        pass: &Pass,
+        name: &Reference,
+        client: &dyn Inputs,
+        journal: &Journal,
+    ) -> Result<Pushed> {
+        pass.push(name)?;
         let login = client.credentials(name.domain()).await;
         let registries = self.puller.registries();
         let pushed = self.images.push(name, None, login, registries, Arc::new(())).await?;

@@ -1,7 +1,7 @@
 //! The parts of the daemon, as every handler sees them.
 
 use crate::alerts::Alerts;
-use crate::builds::{self, backend::Backend};
+use crate::builds;
 use crate::collection::{self, Collector};
 use crate::faults::Injections;
 use crate::front::acme::Failures;
@@ -10,6 +10,7 @@ use crate::host::Host;
 use crate::job_trace;
 use crate::panel::Access;
 use crate::pull::Puller;
+use crate::rights::Gate;
 use crate::routes::{Locks, Subscriptions};
 use crate::settings::Settings;
 use futures_util::{StreamExt, stream};
@@ -79,7 +80,7 @@ pub struct Daemon {
     /// The parts that builds need.
     pub node: builds::Node,
     /// The server for BuildKit's clients.
-    pub builds: gantry_buildkit::Server<Backend>,
+    pub builds: builds::Tenants,
     /// The node's own registry, if it has one.
     pub registry: Option<Arc<Registry>>,
     /// Takes connections to the own API that come from within.
@@ -94,6 +95,8 @@ pub struct Daemon {
     pub collector: Collector,
     /// Why the trace of jobs can't be written.
     pub job_trace: job_trace::Failure,
+    /// Who may do what.
+    pub rights: Gate,
     /// Who may see the panel.
     pub panel: Access,
     /// Who changes which application.

@@ -48,7 +48,7 @@ use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
-pub use container::LABEL_TASK_ID;
+pub use container::{COMPANION, LABEL_TASK_ID, outline, outline_of_mount};
 pub use describe::Description;
 pub(crate) use functions::LABEL_HOST as LABEL_FUNCTION_HOST;
 pub use run_logs::RunLogs;

@@ -14,7 +14,7 @@ mod conductor;
 pub(crate) mod control;
 pub(crate) mod injections;
 mod injector;
-mod nodes;
+pub(crate) mod nodes;
 mod observer;
 mod record;
 

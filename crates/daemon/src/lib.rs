@@ -10,6 +10,7 @@
 //! | [`rootless`] | the namespaces of a daemon without root, and the process that keeps them | |
 //! | [`systemd`] | its sockets, readiness, the watchdog, the cgroup of what outlives the daemon | a clock |
 //! | [`server`], [`listen`] | sockets, connections, the version prefix, hijacking with `200 OK` | clients |
+//! | [`rights`] | who may do what, scoped sockets, the audit log | requests, the cluster's rules |
 //! | [`registry`] | Gantry's own registry, beside the daemon or alone | clients |
 //! | [`http`] | errors, requests, streamed answers, hijacked sessions | |
 //! | [`history`], [`alerts`] | what was used, and what needs attention | clocks |
@@ -46,6 +47,7 @@ pub mod moving;
 mod panel;
 pub mod pull;
 pub mod registry;
+pub mod rights;
 pub mod rootless;
 pub mod routes;
 pub mod server;
@@ -54,6 +56,8 @@ mod signatures;
 pub mod start;
 pub mod systemd;
 pub mod telemetry;
+
+pub use panel::confine;
 
 use settings::Invocation;
 use std::process::ExitCode;

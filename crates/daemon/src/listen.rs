@@ -69,10 +69,20 @@ pub enum ListenError {
 pub enum Listener {
     /// A unix socket. Its file is removed at the end, unless it is systemd's.
     Unix(UnixListener, Option<SocketFile>),
+    /// A scoped socket, with its name.
+    Scoped(UnixListener, Arc<str>),
     /// TCP with TLS.
-    Tls(TcpListener, TlsAcceptor),
+    Tls(TcpListener, Acceptors),
     /// Clients that come through the cluster.
     Cluster(mpsc::Receiver<UnixStream>),
+}
+
+/// The two ways to answer a handshake.
+pub struct Acceptors {
+    /// For clients with a certificate of the CA.
+    pub certified: TlsAcceptor,
+    /// Also for clients without any. They can bring a token, once the cluster has users.
+    pub any: TlsAcceptor,
 }
 
 /// The file of a unix socket.
@@ -190,8 +200,8 @@ fn group_id(name: &str) -> Option<u32> {
     line.split(':').nth(2)?.parse().ok()
 }
 
-/// TLS that accepts only clients with a certificate of the CA.
-fn acceptor(files: &TlsFiles) -> Result<TlsAcceptor, ListenError> {
+/// TLS that accepts no certificate but those of the CA.
+fn acceptor(files: &TlsFiles) -> Result<Acceptors, ListenError> {
     let pem = |what: &'static str, path: &Path| {
         let path = path.to_owned();
         move |source| ListenError::Pem { what, path, source }
@@ -210,17 +220,20 @@ fn acceptor(files: &TlsFiles) -> Result<TlsAcceptor, ListenError> {
     let chain = certs("the certificate", &files.cert)?;
     let key = PrivateKeyDer::from_pem_file(&files.key).map_err(pem("the key", &files.key))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
-        .build()
-        .map_err(|source| ListenError::Verifier { path: files.ca.clone(), source })?;
-    let mut config = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(tls)?
-        .with_client_cert_verifier(verifier)
-        .with_single_cert(chain, key)
-        .map_err(tls)?;
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(TlsAcceptor::from(Arc::new(config)))
+    let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
+    let with = |clients: rustls::server::ClientCertVerifierBuilder| {
+        let verifier =
+            clients.build().map_err(|source| ListenError::Verifier { path: files.ca.clone(), source })?;
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(&provider))
+            .with_safe_default_protocol_versions()
+            .map_err(tls)?
+            .with_client_cert_verifier(verifier)
+            .with_single_cert(chain.clone(), key.clone_key())
+            .map_err(tls)?;
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Ok::<_, ListenError>(TlsAcceptor::from(Arc::new(config)))
+    };
+    Ok(Acceptors { certified: with(clients.clone())?, any: with(clients.allow_unauthenticated())? })
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 //! | path | answer |
 //! |---|---|
 //! | `/`, `/*.js`, … | the files of the crate `panel` |
-//! | `POST /session`, `DELETE /session` | log in with a link or a password, log out |
+//! | `POST /session`, `DELETE /session` | log in with a link, a password or the code of a provider, log out |
+//! | `/session/providers`, `/callback` | the way to a provider of OpenID Connect, and back |
 //! | `GET /live` | what the managers know, and every change of it (WebSocket) |
 //! | `POST /deploy` | runs, stops or removes an application |
 //! | `/api/NODE/…` | the API of a node; `here` is the one that answers |
@@ -16,25 +17,29 @@ mod access;
 mod api;
 mod deploy;
 mod live;
+mod session;
+mod signed;
 
 pub use access::Access;
+pub(crate) use access::is_loopback;
 pub(crate) use api::ask;
+pub use deploy::confine;
 
 use crate::daemon::Daemon;
-use crate::http::{ApiError, Json, Reply, stream};
+use crate::http::{ApiError, Reply};
+use crate::rights::{self, Source, Visit, credentials};
 use access::Session;
-use axum::Router;
 use axum::body::Body;
-use axum::extract::{FromRequest, Request, State};
+use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
-use axum::response::Response;
-use axum::routing::{any, get, post};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{any, delete, get, post};
+use axum::{Extension, Router};
 use gantry_registry::tls::TlsError;
 use gantry_registry::{Tls, Users};
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderValue, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use serde::Deserialize;
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -45,7 +50,7 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// How long a client may take for the head of a request, or for a log-in.
+/// How long a client may take for the head of a request.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// Most connections from other machines at the same time.
 const CONNECTIONS: usize = 512;
@@ -72,7 +77,7 @@ struct Panel {
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; \
 font-src 'self' data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// All pages and ways.
+/// All pages and ways. Requests need their [`Source`] as an extension.
 pub fn router(daemon: Arc<Daemon>, way: Way) -> Router {
     let panel = Panel { daemon, way };
     let protected = Router::new()
@@ -80,20 +85,54 @@ pub fn router(daemon: Arc<Daemon>, way: Way) -> Router {
         .route("/follow/{node}/{*path}", get(api::follow))
         .route("/deploy", post(deploy::deploy))
         .route("/api/{node}/{*path}", any(api::pass))
+        .route("/session", delete(session::leave))
         .route_layer(middleware::from_fn_with_state(panel.clone(), guard));
     Router::new()
-        .route("/session", post(enter).delete(leave))
-        .fallback(page)
+        .route("/session", post(session::enter))
+        .route("/session/providers", get(session::list))
+        .route("/session/providers/{name}", post(session::begin))
         .merge(protected)
+        .route_layer(middleware::from_fn_with_state(panel.clone(), note))
+        .fallback(page)
         .layer(middleware::from_fn(headers))
         .with_state(panel)
 }
 
+/// Gives a request its visit, and writes its end into the audit log. What is passed on to a node is in that node's log.
+async fn note(
+    State(panel): State<Panel>,
+    Extension(source): Extension<Source>,
+    mut request: Request,
+    next: Next,
+) -> Reply {
+    access::same_site(panel.way, request.headers())?;
+    let line = format!("{} {}", request.method(), request.uri().path());
+    let visit = Visit::new(&panel.daemon.rights.audit, source, &line);
+    request.extensions_mut().insert(visit.clone());
+    let response = next.run(request).await;
+    if rights::has_users(&panel.daemon) {
+        visit.end(response.status());
+    }
+    Ok(response)
+}
+
 /// Every page and stream asks here.
-async fn guard(State(panel): State<Panel>, mut request: Request, next: Next) -> Reply {
-    let session = panel.daemon.panel.allow(&panel.daemon, panel.way, &request)?;
-    request.extensions_mut().insert(session);
-    Ok(next.run(request).await)
+async fn guard(State(panel): State<Panel>, visit: Visit, mut request: Request, next: Next) -> Response {
+    match panel.daemon.panel.allow(&panel.daemon, visit.clone(), request.headers()).await {
+        Ok(session) => {
+            request.extensions_mut().insert(session);
+            next.run(request).await
+        }
+        Err(error) => {
+            credentials::count_stranger(&panel.daemon, &visit);
+            error.into_response()
+        }
+    }
+}
+
+/// A link would carry a socket's rights out of its container, and a container has no use for a place to guess passwords.
+pub fn closed_to_sockets() -> ApiError {
+    ApiError::forbidden("the panel is not reached through a scoped socket: use the API's own address")
 }
 
 async fn headers(request: Request, next: Next) -> Response {
@@ -108,7 +147,7 @@ async fn headers(request: Request, next: Next) -> Response {
 
 async fn page(request: Request) -> Reply {
     let name = request.uri().path().trim_start_matches('/');
-    let name = if name.is_empty() { "index.html" } else { name };
+    let name = if name.is_empty() || name == session::CALLBACK { "index.html" } else { name };
     let file = gantry_panel::file(name).ok_or_else(|| ApiError::not_found("page not found"))?;
     let mut response = Response::new(Body::from(file.bytes));
     let headers = response.headers_mut();
@@ -119,45 +158,6 @@ async fn page(request: Request) -> Reply {
         headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
     Ok(response)
-}
-
-/// Body of `POST /session`: a link's token, or a user with a password.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Key {
-    token: String,
-    user: String,
-    password: String,
-}
-
-/// The address of a client that came by network.
-#[derive(Debug, Clone, Copy)]
-struct Peer(IpAddr);
-
-async fn enter(State(panel): State<Panel>, request: Request) -> Reply {
-    let access = &panel.daemon.panel;
-    access::same_site(panel.way, request.headers())?;
-    let peer = request.extensions().get::<Peer>().map(|peer| peer.0);
-    let body = tokio::time::timeout(PATIENCE, Json::from_request(request, &())).await;
-    let Json(key): Json<Key> = body.map_err(|_| ApiError::bad_request("the request took too long"))??;
-    let session = match key.token.as_str() {
-        "" => access.enter_with_password(&panel.daemon, peer, &key.user, &key.password).await?,
-        token => access.enter_with_link(&panel.daemon, token)?,
-    };
-    stream::json(&serde_json::json!({ "Session": session }))
-}
-
-async fn leave(State(panel): State<Panel>, request: Request) -> Reply {
-    let Session { id, until, .. } = panel.daemon.panel.allow(&panel.daemon, panel.way, &request)?;
-    panel.daemon.panel.end(&id, until);
-    // Its key is good at the other managers, too.
-    let own = panel.daemon.cluster.info().node_id;
-    for node in panel.daemon.cluster.known_nodes() {
-        if node.manager_status.is_some() && node.id != own {
-            tokio::spawn(api::end_at(Arc::clone(&panel.daemon), node.id.to_string(), id.clone(), until));
-        }
-    }
-    stream::empty(StatusCode::NO_CONTENT)
 }
 
 /// Serves one connection.
@@ -192,7 +192,7 @@ where
             tracing::debug!(%peer, "the panel has too many connections");
             continue;
         };
-        let router = router.clone().layer(axum::Extension(Peer(peer)));
+        let router = router.clone().layer(Extension(Source::Address(peer)));
         tokio::spawn(async move {
             serve(router, connection).await;
             drop((own, place));

@@ -16,6 +16,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 mod collection;
+mod warden;
+
+pub use warden::Warden;
 
 /// The default data folder of `gantry registry`.
 const DATA: &str = "/var/lib/gantry-registry";
@@ -86,8 +89,9 @@ impl RunningRegistry {
         address: SocketAddr,
         told: &OwnRegistry,
         reach: &Reach,
+        warden: Option<Arc<Warden>>,
     ) -> Result<Self, RegistryError> {
-        let front = front(told)?;
+        let front = front(told, warden)?;
         if front.tls.is_none() && !matches!(front.access.way, Way::Open) && !address.ip().is_loopback() {
             tracing::warn!(%address, "the registry has no TLS: passwords and tokens travel in clear unless something in front of it encrypts");
         }
@@ -140,7 +144,7 @@ fn open(folder: &Path, setup: Setup) -> Result<Arc<Registry>, RegistryError> {
 }
 
 /// The registry's TLS and authentication.
-fn front(told: &OwnRegistry) -> Result<Front, RegistryError> {
+fn front(told: &OwnRegistry, warden: Option<Arc<Warden>>) -> Result<Front, RegistryError> {
     let tls = match (&told.tls_cert, &told.tls_key) {
         (Some(certificate), Some(key)) => Some(Tls::open(certificate, key)?),
         _ => None,
@@ -153,7 +157,8 @@ fn front(told: &OwnRegistry) -> Result<Front, RegistryError> {
         }
         _ => Way::Open,
     };
-    Ok(Front { tls, access: Access { way, anonymous_pull: told.anonymous_pull } })
+    let warden = warden.map(|warden| warden as _);
+    Ok(Front { tls, access: Access { way, anonymous_pull: told.anonymous_pull, warden } })
 }
 
 /// Printed by `gantry registry --help`.
@@ -279,7 +284,7 @@ fn run(told: &OwnRegistry, reach: &Reach, data: PathBuf) -> Result<(), RegistryE
     let result = runtime.block_on(async {
         let mut term = signal(SignalKind::terminate()).map_err(system("listen for signals"))?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(system("listen for signals"))?;
-        let mut registry = RunningRegistry::start(data, address, told, reach).await?;
+        let mut registry = RunningRegistry::start(data, address, told, reach, None).await?;
         tokio::select! {
             _ = term.recv() => {}
             _ = interrupt.recv() => {}

@@ -25,6 +25,7 @@ mod panel;
 mod plugins;
 mod quotas;
 mod registry;
+mod rights;
 mod schedulers;
 mod secrets;
 mod services;
@@ -37,10 +38,14 @@ mod unsupported;
 mod volumes;
 
 pub use applications::Locks;
+pub(crate) use images::filter::labels as image_labels;
+pub(crate) use images::transfer::tags_of as image_tags;
+pub(crate) use networks::find as find_network;
 pub use schedulers::Subscriptions;
 
 use crate::daemon::Daemon;
 use crate::http::ApiError;
+use crate::rights::guard;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware;
@@ -78,21 +83,24 @@ pub fn router(daemon: Arc<Daemon>) -> Router {
         .merge(schedulers::routes())
         .merge(faults::routes())
         .merge(hosts::routes())
+        .merge(rights::routes())
         .merge(secrets::routes())
         .merge(configs::routes())
         .merge(crate::metrics::routes())
         .merge(unsupported::routes())
+        .route_layer(middleware::from_fn_with_state(Arc::clone(&daemon), guard::decide))
         .route_layer(middleware::from_fn(crate::telemetry::span::request))
         .fallback(no_page)
         .method_not_allowed_fallback(no_page)
         // Each handler sets its own limit: a small one for JSON bodies, none for archives.
         .layer(DefaultBodyLimit::disable());
-    if daemon.settings.plugins.authorization.is_empty() {
-        return routes.with_state(daemon);
-    }
-    routes
-        .layer(middleware::from_fn_with_state(Arc::clone(&daemon), crate::authorization::guard))
-        .with_state(daemon)
+    let routes = match daemon.settings.plugins.authorization.is_empty() {
+        true => routes,
+        false => {
+            routes.layer(middleware::from_fn_with_state(Arc::clone(&daemon), crate::authorization::guard))
+        }
+    };
+    routes.layer(middleware::from_fn_with_state(Arc::clone(&daemon), guard::identify)).with_state(daemon)
 }
 
 async fn no_page() -> ApiError {

@@ -1,6 +1,7 @@
 //! The HTTP server: accepts connections, and reads the first head of each. Then hyper handles the connection,
 //! or this server does for a raw hijack.
 
+pub(crate) mod cord;
 mod head;
 pub(crate) mod linger;
 pub(crate) mod memory;
@@ -9,15 +10,20 @@ pub(crate) mod prefixed;
 mod raw;
 mod service;
 
+use crate::daemon::Daemon;
 use crate::listen::Listener;
+use crate::rights::{self, introduction};
 use axum::Router;
+use cord::Cord;
 use head::Peeked;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use linger::Lingering;
-use peer::{Caller, Client, Peer};
+use peer::{Client, Peer, Process};
 use prefixed::Prefixed;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -28,29 +34,45 @@ const HEAD_TIME: Duration = Duration::from_secs(300);
 /// How long a TLS client may take for its handshake.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
 
+/// The most connections of one scoped socket, and of one address without a certificate. Such clients must not take all
+/// descriptors.
+const UNTRUSTED: usize = 4096;
+
 /// Serves one address until `stop`. `tasks` tracks the connections.
-pub async fn serve(mut listener: Listener, router: Router, stop: CancellationToken, tasks: TaskTracker) {
+pub async fn serve(
+    daemon: Arc<Daemon>,
+    mut listener: Listener,
+    router: Router,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+) {
+    let places = Arc::new(Semaphore::new(UNTRUSTED));
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => return,
-            accepted = accept(&mut listener) => accepted,
+            accepted = accept(&daemon, &mut listener) => accepted,
         };
         match accepted {
-            Ok(Accepted::Unix(stream)) => {
-                let client = Client::Local(Caller::of(&stream));
-                tasks.spawn(connection(stream, client, router.clone(), stop.clone()));
+            Ok(Accepted::Unix(stream, scope)) => {
+                let process = Process::of(&stream);
+                let client = scope.map_or(Client::Local(process), |name| Client::Scoped(name, process));
+                if let Some(cord) = Cord::for_client(&client, &places) {
+                    tasks.spawn(connection(stream, client, cord, router.clone(), stop.clone()));
+                }
             }
             Ok(Accepted::Cluster(stream)) => {
-                tasks.spawn(connection(stream, Client::Cluster, router.clone(), stop.clone()));
+                tasks.spawn(from_cluster(stream, router.clone(), stop.clone()));
             }
             Ok(Accepted::Nobody) => return,
-            Ok(Accepted::Tls(handshake)) => {
-                let (router, stop) = (router.clone(), stop.clone());
+            Ok(Accepted::Tls(handshake, address)) => {
+                let (router, stop, places) = (router.clone(), stop.clone(), Arc::clone(&places));
                 tasks.spawn(async move {
                     match tokio::time::timeout(HANDSHAKE_TIME, *handshake).await {
                         Ok(Ok(stream)) => {
-                            let client = Client::of_tls(&stream);
-                            connection(stream, client, router, stop).await;
+                            let client = Client::of_tls(&stream, address);
+                            if let Some(cord) = Cord::for_client(&client, &places) {
+                                connection(stream, client, cord, router, stop).await;
+                            }
                         }
                         Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
                         Err(_) => tracing::debug!("TLS handshake took too long"),
@@ -67,21 +89,26 @@ pub async fn serve(mut listener: Listener, router: Router, stop: CancellationTok
 }
 
 enum Accepted {
-    Unix(tokio::net::UnixStream),
-    Tls(Box<tokio_rustls::Accept<tokio::net::TcpStream>>),
+    /// With the name of its socket, if that is a scoped one.
+    Unix(tokio::net::UnixStream, Option<Arc<str>>),
+    Tls(Box<tokio_rustls::Accept<tokio::net::TcpStream>>, std::net::IpAddr),
     Cluster(tokio::net::UnixStream),
     /// Nobody comes any more.
     Nobody,
 }
 
-async fn accept(listener: &mut Listener) -> std::io::Result<Accepted> {
+async fn accept(daemon: &Daemon, listener: &mut Listener) -> std::io::Result<Accepted> {
     match listener {
-        Listener::Unix(listener, _) => Ok(Accepted::Unix(listener.accept().await?.0)),
-        Listener::Tls(listener, acceptor) => {
-            let (stream, _) = listener.accept().await?;
+        Listener::Unix(listener, _) => Ok(Accepted::Unix(listener.accept().await?.0, None)),
+        Listener::Scoped(listener, name) => {
+            Ok(Accepted::Unix(listener.accept().await?.0, Some(Arc::clone(name))))
+        }
+        Listener::Tls(listener, acceptors) => {
+            let (stream, address) = listener.accept().await?;
+            let acceptor = if rights::has_users(daemon) { &acceptors.any } else { &acceptors.certified };
             stream.set_nodelay(true)?;
             keep_alive(&stream)?;
-            Ok(Accepted::Tls(Box::new(acceptor.accept(stream))))
+            Ok(Accepted::Tls(Box::new(acceptor.accept(stream)), address.ip()))
         }
         Listener::Cluster(clients) => Ok(clients.recv().await.map_or(Accepted::Nobody, Accepted::Cluster)),
     }
@@ -97,18 +124,30 @@ fn keep_alive(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
     Ok(sockopt::set_tcp_keepcnt(stream, 9)?)
 }
 
+/// Serves a connection that comes from a manager, or from the daemon itself.
+async fn from_cluster(mut stream: tokio::net::UnixStream, router: Router, stop: CancellationToken) {
+    let read =
+        stop.run_until_cancelled(tokio::time::timeout(HEAD_TIME, introduction::read(&mut stream))).await;
+    let Some(Ok(Ok(introduction))) = read else { return };
+    let client = introduction.map_or(Client::Cluster, |it| Client::Introduced(Arc::new(it)));
+    connection(stream, client, Cord::default(), router, stop).await;
+}
+
 /// Serves one connection.
-async fn connection<C>(mut stream: C, client: Client, router: Router, stop: CancellationToken)
+async fn connection<C>(stream: C, client: Client, cord: Cord, router: Router, stop: CancellationToken)
 where
     C: AsyncRead + AsyncWrite + Peer + Unpin + Send + 'static,
 {
+    let mut stream = cord.tie(stream);
     let peeked = tokio::select! {
         () = stop.cancelled() => return,
         peeked = tokio::time::timeout(HEAD_TIME, head::peek(&mut stream)) => peeked,
     };
     match peeked {
-        Ok(Ok(Peeked::Ordinary(bytes))) => ordinary(Prefixed::new(bytes, stream), client, router, stop).await,
-        Ok(Ok(Peeked::Hijack(head))) => raw::serve(head, stream, client, router).await,
+        Ok(Ok(Peeked::Ordinary(bytes))) => {
+            ordinary(Prefixed::new(bytes, stream), client, cord, router, stop).await
+        }
+        Ok(Ok(Peeked::Hijack(head))) => raw::serve(head, stream, client, &cord, router).await,
         Ok(Ok(Peeked::Closed)) => {}
         Ok(Err(error)) => tracing::debug!(%error, "read a request head"),
         Err(_) => tracing::debug!("client sent no request"),
@@ -116,7 +155,7 @@ where
     memory::client_left();
 }
 
-async fn ordinary<C>(stream: Prefixed<C>, client: Client, router: Router, stop: CancellationToken)
+async fn ordinary<C>(stream: Prefixed<C>, client: Client, cord: Cord, router: Router, stop: CancellationToken)
 where
     C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -124,6 +163,7 @@ where
         let router = router.clone();
         let mut request = request.map(axum::body::Body::new);
         client.mark(&mut request);
+        cord.mark(&mut request);
         async move { Ok::<_, std::convert::Infallible>(handle(router, request).await) }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();

@@ -15,8 +15,7 @@ pub(crate) use parts::in_path;
 
 use crate::alerts::{self, Alerts};
 use crate::attachments::{self, ClusterNetworks};
-use crate::builds::Node;
-use crate::builds::backend::Backend;
+use crate::builds::{Node, Tenants};
 use crate::collection::{self, Collector};
 use crate::daemon::Daemon;
 use crate::executor::{Description, NodeExecutor, RunLogs};
@@ -30,7 +29,7 @@ use crate::lock::{DataLock, LockError};
 use crate::metrics;
 use crate::panel::{self, Access, PanelError};
 use crate::pull::Puller;
-use crate::registry::{RegistryError, RunningRegistry};
+use crate::registry::{RegistryError, RunningRegistry, Warden};
 use crate::rootless::RootlessError;
 use crate::routes;
 use crate::server;
@@ -223,16 +222,22 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
     std::fs::create_dir_all(&settings.run_root).map_err(file("make the run folder", &settings.run_root))?;
     let keepers = settings.delegated_cgroup.as_deref().map(Keepers::open).transpose();
     let keepers = keepers.map_err(StartError::Delegation)?;
+    let warden = Arc::new(Warden::new(&settings.data_root));
     let registry = match settings.own_registry.listen {
         Some(address) => {
             let folder = settings.data_root.join("registry");
-            Some(RunningRegistry::start(folder, address, &settings.own_registry, &settings.reach).await?)
+            let warden = Some(Arc::clone(&warden));
+            Some(
+                RunningRegistry::start(folder, address, &settings.own_registry, &settings.reach, warden)
+                    .await?,
+            )
         }
         None => None,
     };
     let (clients, arrivals) = mpsc::channel(CLIENTS);
     let content = registry.as_ref().map(|running| Arc::clone(&running.registry));
     let daemon = open(settings, content, clients).await?;
+    warden.serve(Arc::clone(&daemon));
     let mut listeners = vec![Listener::Cluster(arrivals)];
     listeners.extend(listen::all(&daemon.settings, activated).await?);
     let figures = match daemon.settings.metrics_addr {
@@ -294,7 +299,6 @@ async fn open(
     let history = History::open(settings.data_root.join("history"));
     let panel = Access::open(&settings.data_root, &settings.panel)?;
     let node = open_builds(&settings, &id, &engine, &images, &puller, &networks).await?;
-    let builds = gantry_buildkit::Server::new(Backend::new(node.clone()));
     let migrations = gantry_migration::Migrations::new(gantry_migration::Node {
         id: id.clone(),
         folder: settings.data_root.clone(),
@@ -306,6 +310,7 @@ async fn open(
     migrations.resume();
     let listeners = Arc::default();
     let daemon = Daemon {
+        rights: crate::rights::Gate::open(&settings, &name),
         injections: faults::Injections::new(&settings),
         settings,
         host,
@@ -320,7 +325,7 @@ async fn open(
         cluster,
         migrations,
         node,
-        builds,
+        builds: Tenants::default(),
         registry,
         clients,
         history,
@@ -466,8 +471,9 @@ async fn serve_until_told(
     let router = routes::router(Arc::clone(daemon));
     tasks.spawn(server::memory::give_back(stop.clone()));
     tasks.spawn(collection::watch(Arc::clone(daemon), stop.clone()));
+    tasks.spawn(crate::rights::follow(Arc::clone(daemon), router.clone(), stop.clone(), tasks.clone()));
     for listener in listeners {
-        tasks.spawn(server::serve(listener, router.clone(), stop.clone(), tasks.clone()));
+        tasks.spawn(server::serve(Arc::clone(daemon), listener, router.clone(), stop.clone(), tasks.clone()));
     }
     panel::listen(daemon, stop.clone()).await?;
     if let Some(listener) = figures {

@@ -19,6 +19,14 @@ fn main() -> ExitCode {
         Some("forwarder") => gantry_daemon::forwarder(args.into_iter().skip(2)),
         Some("injector") => gantry_daemon::injector(),
         Some("keeper") => gantry_daemon::rootless::keeper::main(args.into_iter().skip(2)),
+        // The panel runs the command line so for somebody who may not read the host.
+        Some("confined") => match gantry_daemon::confine() {
+            Ok(()) => gantry_cli::main(args[..1].iter().chain(&args[2..]).cloned()),
+            Err(error) => {
+                eprintln!("gantry: shut the command line off from the host's files: {error}");
+                ExitCode::FAILURE
+            }
+        },
         _ => gantry_cli::main(args),
     }
 }

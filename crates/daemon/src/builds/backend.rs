@@ -5,7 +5,10 @@ use super::export::Export;
 use super::history::History;
 use super::recipe::platforms;
 use super::running::Running;
-use super::{Node, cache, check, exchange, steps};
+use super::{cache, check, exchange, steps};
+use crate::daemon::Daemon;
+use crate::rights::Actor;
+use crate::rights::admission::build::{Pass, decide};
 use crate::telemetry::span::Place;
 use gantry_builder::Journal;
 use gantry_buildkit::{
@@ -14,18 +17,55 @@ use gantry_buildkit::{
 };
 use gantry_model::build::Event;
 use gantry_model::platform::Platform;
+use gantry_rights::{Act, Kind, Verb};
 use std::sync::Arc;
 
-/// This node's builder, for BuildKit's clients.
+/// This node's builder, for one connection of a client.
 pub struct Backend {
-    node: Node,
+    daemon: Arc<Daemon>,
+    actor: Actor,
     history: History,
 }
 
+/// Whether a build was admitted.
+type Admitted = Result<Arc<Pass>, Failure>;
+
+fn admitted(build: &Build) -> Option<&Admitted> {
+    build.note().get()?.downcast_ref()
+}
+
 impl Backend {
-    /// The backend of a node.
-    pub fn new(node: Node) -> Backend {
-        Backend { node, history: History::default() }
+    /// `history` is that of the actor's tenant.
+    pub(super) fn new(daemon: Arc<Daemon>, actor: Actor, history: History) -> Backend {
+        Backend { daemon, actor, history }
+    }
+
+    /// Admits a build when it first wants something done. Clients begin others only to ask what the builder can do.
+    fn pass(&self, build: &Build, options: &Options) -> Admitted {
+        build.note().get_or_init(|| {
+            let names = build.order().exporters.iter().flat_map(|exporter| match &exporter.target {
+                Target::Images { names, .. } => names.clone(),
+                _ => Vec::new(),
+            });
+            let pass = Pass::begin(&self.daemon, &self.actor, &names.collect::<Vec<_>>(), &options.labels);
+            Arc::<Admitted>::new(pass.map_err(|refusal| Failure::new(refusal.message)))
+        });
+        admitted(build).cloned().unwrap_or_else(|| Err(Failure::canceled()))
+    }
+
+    /// The cache has the steps of all tenants.
+    fn demand_cache(&self, verb: Verb) -> Result<(), Failure> {
+        let demand = |actor: &Actor| {
+            actor.demand(&Act::on_all(verb, Kind::System))?;
+            if verb == Verb::Delete && !actor.policy.entries().is_empty() {
+                actor.visit.is_about(verb.as_str(), Kind::System.as_str(), "");
+                // Somebody must be able to make room on a full disk.
+                drop(actor.visit.begin());
+                actor.visit.end(http::StatusCode::OK);
+            }
+            Ok(())
+        };
+        decide(&self.daemon, &self.actor, demand).map_err(|refusal| Failure::new(refusal.message))
     }
 }
 
@@ -46,10 +86,10 @@ impl gantry_buildkit::Backend for Backend {
 
     fn worker(&self) -> Worker {
         Worker {
-            id: self.node.id.clone(),
+            id: self.daemon.node.id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             platforms: vec![Platform::host()],
-            host_gateway: self.node.host_gateway(),
+            host_gateway: self.daemon.node.host_gateway(),
         }
     }
 
@@ -57,11 +97,12 @@ impl gantry_buildkit::Backend for Backend {
         if let Subject::Source { identifier, .. } = &request.subject {
             return Err(Failure::new(format!("reading {identifier} is not supported yet")));
         }
+        let (node, pass) = (&self.daemon.node, self.pass(build, &request.options)?);
         self.history.follow(build);
         let journal = journal(build);
         tell_of_what_is_ignored(build, &request.options, &journal);
         let others = request.inputs.into_iter().map(|(id, image)| (id, image.output.running.clone()));
-        let client = Client::new(build.clone(), request.options, others.collect(), self.node.clone());
+        let client = Client::new(build.clone(), request.options, others.collect(), node.clone(), pass);
         let client = Arc::new(client);
         let recipe = client.recipe(&journal).await?;
         let options = client.options();
@@ -71,10 +112,10 @@ impl gantry_buildkit::Backend for Backend {
         for platform in platforms(options) {
             let request = recipe.request(options, build.order(), &platform).map_err(failed)?;
             if let Some(question) = options.question {
-                let examined = self.node.builder.examine(request, inputs, journal).await;
+                let examined = node.builder.examine(request, inputs, journal).await;
                 return Ok(Answer::Report(check::answer(question, &recipe, &examined.map_err(failed)?)));
             }
-            let prepared = self.node.builder.prepare(request, Arc::clone(&inputs), journal.clone()).await;
+            let prepared = node.builder.prepare(request, Arc::clone(&inputs), journal.clone()).await;
             let prepared = prepared.map_err(failed)?;
             let config = serde_json::to_vec(&prepared.config()).map_err(|error| Failure::of(&error))?;
             let output = Output {
@@ -91,22 +132,32 @@ impl gantry_buildkit::Backend for Backend {
     }
 
     async fn export(&self, build: &Build, images: Vec<Arc<Image<Output>>>) -> Result<Exported, Failure> {
-        let mut built = Vec::new();
+        let Some(first) = images.first() else { return Ok(Exported::default()) };
+        // The images may be those of another build of this tenant.
+        let (client, mut built) = (&first.output.client, Vec::new());
+        let pass = self.pass(build, client.options())?;
         for image in &images {
             built.push(image.output.running.image(build).await?);
         }
-        let Some(first) = images.first() else { return Ok(Exported::default()) };
-        Export { node: &self.node, build, client: &first.output.client, journal: journal(build) }
+        Export { node: &self.daemon.node, build, pass: &pass, client, journal: journal(build) }
             .run(&built)
             .await
     }
 
     async fn usage(&self, filters: &[String]) -> Result<Vec<Usage>, Failure> {
-        cache::usage(&self.node.builder, filters).await
+        self.demand_cache(Verb::Read)?;
+        cache::usage(&self.daemon.node.builder, filters).await
     }
 
     async fn prune(&self, prune: Prune) -> Result<Vec<Usage>, Failure> {
-        cache::prune(&self.node.builder, prune).await
+        self.demand_cache(Verb::Delete)?;
+        cache::prune(&self.daemon.node.builder, prune).await
+    }
+
+    fn over(&self, build: &Build, failure: Option<&Failure>) {
+        if let Some(Ok(pass)) = admitted(build) {
+            pass.end(failure.is_none());
+        }
     }
 
     async fn ended(&self, record: Record) {

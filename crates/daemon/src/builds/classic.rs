@@ -6,21 +6,26 @@ mod order;
 
 use super::recipe::{DOCKERIGNORE, Recipe};
 use super::{Node, attest};
+use crate::daemon::Daemon;
 use crate::http::progress::Reports;
 use crate::http::{ApiError, body};
+use crate::rights::Actor;
+use crate::rights::admission::build::Pass;
 use gantry_api::progress::{ErrorDetail, JsonMessage};
 use gantry_builder::error::Cause;
 use gantry_builder::files::contexts::Context;
-use gantry_builder::{Inputs, Journal, Result};
+use gantry_builder::{Builder, Inputs, Journal, Permit, Result};
 use gantry_buildkit::Options;
 use gantry_dockerfile::Demand;
 use gantry_dockerfile::ignore::Patterns;
 use gantry_engine::BoxFuture;
 use gantry_images::RegistryAuth;
 use gantry_model::platform::Platform;
+use http::StatusCode;
 use lines::Lines;
 pub use order::Order;
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::io::AsyncRead;
@@ -29,9 +34,14 @@ use tokio::io::AsyncRead;
 struct Sent {
     context: Arc<Context>,
     logins: BTreeMap<String, RegistryAuth>,
+    pass: Arc<Pass>,
 }
 
 impl Inputs for Sent {
+    fn permit(&self) -> &dyn Permit {
+        &*self.pass
+    }
+
     fn files<'a>(
         &'a self,
         name: Option<&'a str>,
@@ -69,56 +79,86 @@ pub enum Origin<R> {
 
 /// Builds the image that was ordered. Reports come while steps run; the last ones name the image.
 pub async fn build(
-    node: &Node,
+    daemon: &Arc<Daemon>,
+    actor: &Actor,
     order: Order,
     origin: Origin<impl AsyncRead + Send + Unpin + 'static>,
     reports: Reports,
 ) -> Result<(), ApiError> {
+    let options = Options::read(&order.options).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let pass = Pass::begin(daemon, actor, &order.names, &options.labels)?;
+    let outcome = run(&daemon.node, &pass, order, &options, origin, reports).await;
+    pass.end(matches!(outcome, Ok(Told::Image)));
+    outcome.map(drop)
+}
+
+/// What the last reports say.
+enum Told {
+    Image,
+    Failure,
+}
+
+async fn run(
+    node: &Node,
+    pass: &Arc<Pass>,
+    order: Order,
+    options: &Options,
+    origin: Origin<impl AsyncRead + Send + Unpin + 'static>,
+    reports: Reports,
+) -> Result<Told, ApiError> {
+    let sent = |context| Sent { context, logins: order.logins.clone(), pass: Arc::clone(pass) };
     let lines = Lines::new(reports.clone(), order.is_quiet);
     let context = match origin {
         Origin::Archive(archive) => {
-            let (builder, mut reader) = (node.builder.clone(), body::blocking(archive));
-            let unpack = move || {
-                let context = builder.contexts().unpack(&mut reader);
-                // What follows the archive's end must be read, too: only then does the server notice that the client goes.
-                let _ = std::io::copy(&mut reader, &mut std::io::sink());
-                context
-            };
-            let unpacked = tokio::task::spawn_blocking(unpack).await;
+            let (builder, reader) = (node.builder.clone(), body::blocking(archive));
+            let unpacked = tokio::task::spawn_blocking(move || unpack(&builder, reader)).await;
             unpacked.map_err(|_| ApiError::internal("unpacking the context was interrupted"))?
         }
         Origin::Remote(url) => {
-            let client = Sent { context: Arc::new(Context::empty()), logins: order.logins.clone() };
+            let client = sent(Arc::new(Context::empty()));
             node.builder.remote_context(&url, false, &client, &lines.journal()).await
         }
     };
-    let bad = |error: gantry_builder::Error| ApiError::bad_request(error.whole());
+    let bad = |error| answer(&error, StatusCode::BAD_REQUEST);
     let context = context.map_err(bad)?;
-    let options = Options::read(&order.options).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let recipe = Recipe::of(&context.tree(), &options.dockerfile).map_err(bad)?;
     let recipe = recipe.ok_or_else(|| {
         ApiError::internal(format!("Cannot locate specified Dockerfile: {}", options.dockerfile))
     })?;
     let platform = options.platforms.first().cloned().unwrap_or_else(Platform::host);
-    let mut request = recipe.request(&options, &gantry_buildkit::Order::default(), &platform).map_err(bad)?;
-    request.surroundings.network = order.network.unwrap_or(request.surroundings.network);
+    let mut request = recipe.request(options, &gantry_buildkit::Order::default(), &platform).map_err(bad)?;
+    request.surroundings.network = order.network.clone().unwrap_or(request.surroundings.network);
     let context = Arc::new(without_own_files(&context, &recipe));
     let journal = lines.journal();
-    let inputs = Arc::new(Sent { context, logins: order.logins });
+    let inputs = Arc::new(sent(context));
     let built = match node.builder.prepare(request, inputs, journal).await {
         Ok(prepared) => prepared.run().await,
         Err(error) => Err(error),
     };
     let built = match built {
         Ok(built) => Arc::new(built),
-        Err(error) => return failed(&error, &reports),
+        Err(error) => return failed(&error, &reports).map(|()| Told::Failure),
     };
     let id = node
-        .put(&[built], &order.names, &attest::unsaid())
+        .put(pass, &[built], &order.names, &attest::unsaid())
         .await
-        .map_err(|error| ApiError::internal(error.whole()))?;
+        .map_err(|error| answer(&error, StatusCode::INTERNAL_SERVER_ERROR))?;
     lines.end(&id, &order.names);
-    Ok(())
+    Ok(Told::Image)
+}
+
+/// Unpacks a context that comes in a request. Blocks.
+pub(super) fn unpack(builder: &Builder, mut archive: impl Read) -> Result<Arc<Context>> {
+    let context = builder.contexts().unpack(&mut archive);
+    // What follows the archive's end must be read, too: only then does the server notice that the client goes.
+    let _ = std::io::copy(&mut archive, &mut std::io::sink());
+    context
+}
+
+/// An error with this status, unless it is a refusal.
+fn answer(error: &gantry_builder::Error, status: StatusCode) -> ApiError {
+    let is_refusal = matches!(error.cause(), Cause::Refused(_));
+    ApiError::new(if is_refusal { StatusCode::FORBIDDEN } else { status }, error.whole())
 }
 
 /// A context without the Dockerfile and `.dockerignore`, if that says so. Such clients leave everything else out themselves.
@@ -140,6 +180,6 @@ fn failed(error: &gantry_builder::Error, reports: &Reports) -> Result<(), ApiErr
             Ok(())
         }
         Cause::Dockerfile(_) => Err(ApiError::bad_request(error.whole())),
-        _ => Err(ApiError::internal(error.whole())),
+        _ => Err(answer(error, StatusCode::INTERNAL_SERVER_ERROR)),
     }
 }

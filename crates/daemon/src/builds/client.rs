@@ -9,10 +9,11 @@ use super::failure::{failure, of_session};
 use super::recipe::{DOCKERIGNORE, LARGEST, Recipe, text_of};
 use super::running::Running;
 use crate::http::body;
+use crate::rights::admission::build::Pass;
 use gantry_builder::error::Cause;
 use gantry_builder::files::contexts::Context;
 use gantry_builder::journal::{Entry, Meter};
-use gantry_builder::{Built, Inputs, Journal, Result};
+use gantry_builder::{Built, Inputs, Journal, Permit, Result};
 use gantry_buildkit::options::{Context as Place, Options};
 use gantry_buildkit::session::{Selection, Session, Store};
 use gantry_buildkit::{Build, Failure};
@@ -34,6 +35,7 @@ pub(super) struct Client {
     build: Build,
     options: Options,
     node: Node,
+    pass: Arc<Pass>,
     /// Other builds of the same client, whose images are contexts of this one.
     others: BTreeMap<String, Running>,
     /// The main context, if it came as one archive.
@@ -44,11 +46,18 @@ pub(super) struct Client {
 
 impl Client {
     /// The client of a build with these options.
-    pub fn new(build: Build, options: Options, others: BTreeMap<String, Running>, node: Node) -> Client {
+    pub fn new(
+        build: Build,
+        options: Options,
+        others: BTreeMap<String, Running>,
+        node: Node,
+        pass: Arc<Pass>,
+    ) -> Client {
         Client {
             build,
             options,
             node,
+            pass,
             others,
             archive: OnceCell::new(),
             recipe: OnceLock::new(),
@@ -143,7 +152,7 @@ impl Client {
         let found = self.build.session_with(&selection.directory, &self.options).await;
         let session = found.map_err(|error| of_session(&error))?;
         // What was selected is a part of the key: else each of two selections would take away the other's files.
-        let key = format!("{}\0{:?}", session.shared_key(), selection);
+        let key = self.pass.tenant().key(&format!("{}\0{:?}", session.shared_key(), selection));
         let (contexts, id, reporter) =
             (self.node.builder.contexts().clone(), id.to_owned(), entry.reporter());
         // The files are written by a thread of their own, so that a slow disk delays nobody else.
@@ -166,6 +175,10 @@ impl Client {
 }
 
 impl Inputs for Client {
+    fn permit(&self) -> &dyn Permit {
+        &*self.pass
+    }
+
     fn files<'a>(
         &'a self,
         name: Option<&'a str>,

@@ -5,6 +5,7 @@ mod files;
 use super::client::Client;
 use super::failure::of_session;
 use super::{Node, attest, exchange};
+use crate::rights::admission::build::Pass;
 use bytes::Bytes;
 use files::{Listing, in_folders};
 use gantry_builder::error::Cause;
@@ -29,6 +30,7 @@ use tokio_stream::wrappers::ReceiverStream;
 pub(super) struct Export<'a> {
     pub node: &'a Node,
     pub build: &'a Build,
+    pub pass: &'a Pass,
     pub client: &'a Client,
     pub journal: Journal,
 }
@@ -99,7 +101,7 @@ impl Export<'_> {
     /// Records the image on this node.
     async fn store(&self, images: &[Arc<Built>], names: &[Reference], entry: &Entry) -> Result<ImageId> {
         let begun = Timestamp::now();
-        let id = self.node.put(images, names, &attest::wanted(self.client.options())?).await?;
+        let id = self.node.put(self.pass, images, names, &attest::wanted(self.client.options())?).await?;
         entry.transfer(&format!("writing image {id}"), 0, 0, begun, true);
         for name in names {
             entry.transfer(&format!("naming to {name}"), 0, 0, begun, true);
@@ -110,7 +112,7 @@ impl Export<'_> {
     async fn push(&self, name: &Reference, entry: &Entry) -> Result<Pushed> {
         let (begun, title) = (Timestamp::now(), format!("pushing {name}"));
         entry.transfer(&title, 0, 0, begun, false);
-        let pushed = self.node.push(name, self.client, &self.journal).await?;
+        let pushed = self.node.push(self.pass, name, self.client, &self.journal).await?;
         entry.transfer(&title, 0, 0, begun, true);
         Ok(pushed)
     }
@@ -148,7 +150,7 @@ impl Export<'_> {
     }
 
     async fn send_image(&self, number: u32, images: &[Arc<Built>], names: &[Reference]) -> Result<()> {
-        let lent = self.node.lend(images, &attest::wanted(self.client.options())?).await?;
+        let lent = self.node.lend(self.pass, images, &attest::wanted(self.client.options())?).await?;
         let content = self.node.images.save_as(&lent.ids, names, BTreeSet::new())?;
         self.send_file(number, content).await
     }

@@ -1,31 +1,34 @@
-//! `POST /gantry/build`: a build for a client on this machine. Its folders are read where they are.
+//! `POST /gantry/build`: a build for a client on this machine. Its folders are read where they are. If that may
+//! not be, they come with the order: `POST /gantry/build/archive`.
 
+mod files;
 mod folder;
+
+pub use files::{Source, read_order};
 
 use super::recipe::{Recipe, platforms};
 use super::{Node, attest, check, exchange, steps};
+use crate::daemon::Daemon;
 use crate::http::ApiError;
 use crate::pull::registry_auth;
-use crate::server::peer::Caller;
+use crate::rights::Actor;
+use crate::rights::admission::build::Pass;
 use crate::telemetry::span;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use folder::HostFolder;
-use gantry_api::build::{BuildOrder, BuiltImage, Cache, Folder, News};
+use files::Files;
+use gantry_api::build::{BuildOrder, BuiltImage, Cache, News};
 use gantry_builder::error::Cause;
 use gantry_builder::files::contexts::Context;
-use gantry_builder::{CachePlace, Error, Inputs, Journal, Result};
+use gantry_builder::{CachePlace, Error, Inputs, Journal, Permit, Result};
 use gantry_buildkit::Options;
 use gantry_buildkit::options::Context as Place;
-use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Demand, excerpt};
 use gantry_engine::BoxFuture;
 use gantry_images::RegistryAuth;
-use gantry_linux::root::Root;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
-use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
@@ -34,13 +37,16 @@ use tokio::sync::mpsc::UnboundedSender;
 struct Here {
     node: Node,
     options: Options,
-    context: Arc<Context>,
-    contexts: BTreeMap<String, Arc<Context>>,
-    caches: BTreeMap<String, Arc<HostFolder>>,
+    files: Files,
     order: BuildOrder,
+    pass: Arc<Pass>,
 }
 
 impl Inputs for Here {
+    fn permit(&self) -> &dyn Permit {
+        &*self.pass
+    }
+
     fn files<'a>(
         &'a self,
         name: Option<&'a str>,
@@ -48,12 +54,12 @@ impl Inputs for Here {
         journal: &'a Journal,
     ) -> BoxFuture<'a, Result<Arc<Context>>> {
         Box::pin(async move {
-            let Some(name) = name else { return Ok(Arc::clone(&self.context)) };
+            let Some(name) = name else { return Ok(Arc::clone(&self.files.context)) };
             if let Some(Place::Remote(url)) = self.options.contexts.get(name) {
                 return self.node.builder.remote_context(url, false, self, journal).await;
             }
             let missing = || Cause::Client(format!("there is no build context {name:?}")).into();
-            self.contexts.get(name).cloned().ok_or_else(missing)
+            self.files.contexts.get(name).cloned().ok_or_else(missing)
         })
     }
 
@@ -72,7 +78,7 @@ impl Inputs for Here {
     fn cache_folder<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Arc<dyn gantry_images::Folder>>> {
         Box::pin(async move {
             let missing = || Cause::Client(format!("the folder {path:?} of a cache is not open")).into();
-            self.caches.get(path).cloned().map(|folder| folder as _).ok_or_else(missing)
+            self.files.caches.get(path).cloned().map(|folder| folder as _).ok_or_else(missing)
         })
     }
 
@@ -81,33 +87,15 @@ impl Inputs for Here {
     }
 }
 
-/// Opens a folder that the client has open.
-fn open(caller: Caller, folder: &Folder) -> Result<OwnedFd> {
-    // A daemon without root serves only its own user, whose descriptors are closed to its namespace.
-    let named =
-        folder.path.as_ref().filter(|_| !gantry_linux::userns::is_hosts()).map(|path| format!("{path}/."));
-    let path = PathBuf::from(named.unwrap_or_else(|| format!("/proc/{}/fd/{}", caller.0, folder.descriptor)));
-    let failed = |source: std::io::Error| {
-        Error::from(Cause::Io { act: "open the client's folder", path: path.clone(), source })
-    };
-    let opened = std::fs::File::open(&path).map_err(failed)?;
-    let stat = rustix::fs::fstat(&opened).map_err(|error| failed(error.into()))?;
-    // The client may have gone, and another process may have its number now.
-    if (stat.st_dev, stat.st_ino) != (folder.device, folder.inode) {
-        return Err(failed(std::io::ErrorKind::NotFound.into()));
-    }
-    Ok(opened.into())
-}
-
 fn outside(cache: &Cache) -> gantry_buildkit::options::Cache {
     gantry_buildkit::options::Cache { kind: cache.kind.clone(), attributes: cache.attributes.clone() }
 }
 
 /// Builds what was ordered, and tells `news` of it.
 pub async fn build(
-    node: &Node,
-    caller: Caller,
-    order: BuildOrder,
+    daemon: &Arc<Daemon>,
+    actor: &Actor,
+    (order, source): (BuildOrder, Source),
     news: UnboundedSender<News>,
 ) -> Result<(), ApiError> {
     let bad = |text: String| ApiError::bad_request(text);
@@ -124,33 +112,19 @@ pub async fn build(
     let names = order.names.iter().map(|name| Reference::parse(name).map(Reference::with_default_tag));
     let names: Vec<Reference> =
         names.collect::<std::result::Result<_, _>>().map_err(|error| bad(error.to_string()))?;
-    let opened = |folder: &Folder, ignored: Patterns| -> Result<Arc<Context>> {
-        Ok(Context::of_host(open(caller, folder)?, ignored))
+    let (node, admit) = (&daemon.node, || Pass::begin(daemon, actor, &names, &options.labels));
+    let (files, pass) = match source {
+        Source::Folders(caller) => (Files::open(actor, caller, &order, &recipe.ignored)?, admit()?),
+        Source::Archives(body) => {
+            let pass = admit()?;
+            (Files::receive(node, &order, body).await.inspect_err(|_| pass.end(false))?, pass)
+        }
     };
-    let caches = order.caches.iter().map(|(path, folder)| {
-        let root = Root::from_fd(open(caller, folder)?, path);
-        Ok((path.clone(), Arc::new(HostFolder(root))))
-    });
-    let caches = caches.collect::<Result<_>>();
-    let failed = |error: Error| ApiError::bad_request(error.whole());
-    let context = order.context.as_ref().map(|folder| opened(folder, recipe.ignored.clone()));
-    let contexts =
-        order.contexts.iter().map(|(name, folder)| Ok((name.clone(), opened(folder, Patterns::default())?)));
-    let inputs = Here {
-        node: node.clone(),
-        options: options.clone(),
-        context: context.transpose().map_err(failed)?.unwrap_or_else(|| Arc::new(Context::empty())),
-        contexts: contexts.collect::<Result<_>>().map_err(failed)?,
-        caches: caches.map_err(failed)?,
-        order,
-    };
-    let (push, inputs) = (inputs.order.push, Arc::new(inputs));
-    let last = match run(node, &recipe, &options, &inputs, &names, push, &news).await {
-        Ok(last) => last,
-        Err(error) => failure(&error, &recipe.name, &recipe.text),
-    };
+    let inputs = Arc::new(Here { node: node.clone(), options: options.clone(), files, order, pass });
+    let last = run(node, &recipe, &options, &inputs, &names, inputs.order.push, &news).await;
+    inputs.pass.end(last.is_ok());
     // If nobody listens any more, nobody needs to know.
-    let _ = news.send(last);
+    let _ = news.send(last.unwrap_or_else(|error| failure(&error, &recipe.name, &recipe.text)));
     Ok(())
 }
 
@@ -193,11 +167,11 @@ async fn run(
         images.push(Arc::new(prepared.run().await?));
     }
     let entry = journal.begin("exporting to image", "");
-    let id = node.put(&images, names, &attest::wanted(options)?).await?.to_string();
+    let id = node.put(&inputs.pass, &images, names, &attest::wanted(options)?).await?.to_string();
     entry.transfer(&format!("writing image {id}"), 0, 0, Timestamp::now(), true);
     let mut pushed = None;
     for name in names.iter().filter(|_| push) {
-        let done = node.push(name, &**inputs, &journal).await?;
+        let done = node.push(&inputs.pass, name, &**inputs, &journal).await?;
         pushed = Some(done.digest.to_string());
     }
     entry.done(Ok(()))?;

@@ -5,13 +5,13 @@ use gantry_cluster::executor::TaskContext;
 use gantry_compose::application::LABEL_HASH;
 use gantry_engine::CreateRequest;
 use gantry_model::container::{
-    ContainerMount, Dns, HostAddress, HostPort, InvalidHostAddress, LabelOptions, Log, MountSource,
+    ContainerMount, Dns, HostAddress, HostPort, InvalidHostAddress, LabelOptions, Log, Mount, MountSource,
     NetworkMode, Port, Program, Propagation, ReadOnlyDepth, Resources, Seccomp, Security, SecurityOptions,
     Spec, StopTimeout, Written,
 };
 use gantry_model::endpoint::EndpointSpec;
 use gantry_model::overlay::Transport;
-use gantry_model::service::{ContainerSpec, DnsConfig, LogDriver, NetworkAttachmentConfig};
+use gantry_model::service::{ContainerSpec, DnsConfig, LogDriver, NetworkAttachmentConfig, TaskSpec};
 use gantry_model::task::NetworkAttachment;
 use gantry_model::task_template::{TaskFacts, TaskValues, TemplateError};
 use std::collections::BTreeMap;
@@ -189,6 +189,36 @@ pub fn request(
         platform: None,
         files: super::files::files(context, spec, &values)?,
     })
+}
+
+/// What stands in an outline for the container of another service.
+pub const COMPANION: &str = "(companion)";
+
+/// The parts of a task's container that touch its host, before there is a task. Templates are not filled in.
+pub fn outline(template: &TaskSpec, spec: &ContainerSpec) -> Result<Spec, SpecError> {
+    let mut host = match &spec.host {
+        Some(options) => gantry_api::config::host_options(
+            &options.with_containers(|_| Ok::<_, SpecError>(COMPANION.to_owned()))?,
+        )?,
+        None => Spec::default(),
+    };
+    for mount in &spec.mounts {
+        host.mounts.push(outline_of_mount(mount)?);
+    }
+    Ok(Spec {
+        security: security(spec, host.security),
+        oom_score_adj: spec.oom_score_adj,
+        resources: Resources { ulimits: spec.ulimits.clone(), ..host.resources },
+        log: template.log_driver.as_ref().map(log).unwrap_or_default(),
+        ..host
+    })
+}
+
+/// A mount in an outline. A template in the name of a volume becomes a plain name.
+pub fn outline_of_mount(mount: &Mount) -> Result<ContainerMount, gantry_api::config::Invalid> {
+    let is_template = matches!(mount.r#type.as_str(), "" | "volume") && mount.source.contains("{{");
+    let source = if is_template { "template".to_owned() } else { mount.source.clone() };
+    gantry_api::config::mount(&Mount { source, ..mount.clone() }, ReadOnlyDepth::All)
 }
 
 fn api_socket(socket: &Path, target: &str) -> ContainerMount {
@@ -388,7 +418,7 @@ mod tests {
     use super::*;
     use gantry_model::id::{NodeId, SecretId, ServiceId, TaskId};
     use gantry_model::secret::{DataSpec, Secret};
-    use gantry_model::service::{FileTarget, PortConfig, SecretReference, TaskResources, TaskSpec};
+    use gantry_model::service::{FileTarget, PortConfig, SecretReference, TaskResources};
     use gantry_model::task::Task;
 
     fn context() -> TaskContext {

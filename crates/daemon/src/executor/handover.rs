@@ -50,7 +50,10 @@ pub(super) fn complete(spec: &mut Spec, task: &Task) {
         name,
         driver: "local".to_owned(),
         options: options.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
-        labels: BTreeMap::from([(LABEL_FOLDER.to_owned(), String::new())]),
+        // A volume that somebody has made under this name beforehand lacks the label.
+        labels: [(LABEL_FOLDER, ""), (gantry_engine::LABEL_SAME, LABEL_FOLDER)]
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
         no_copy: true,
         subpath: String::new(),
         anonymous: false,

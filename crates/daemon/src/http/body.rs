@@ -10,6 +10,7 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, Read};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
@@ -31,6 +32,21 @@ impl<S: Sync, T: DeserializeOwned + Default> FromRequest<S> for Json<T> {
         }
         check_type(&parts.headers)?;
         parse(&bytes).map(Self)
+    }
+}
+
+/// A JSON body of a client that nobody knows yet. It is short, and comes soon.
+#[derive(Debug)]
+pub struct Small<T>(pub T);
+
+impl<S: Sync, T: DeserializeOwned + Default> FromRequest<S> for Small<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        let request = request.map(|body| Body::new(Limited::new(body, 32 << 10)));
+        let read = tokio::time::timeout(Duration::from_secs(15), Json::from_request(request, state)).await;
+        let Json(value) = read.map_err(|_| ApiError::bad_request("the request took too long"))??;
+        Ok(Self(value))
     }
 }
 

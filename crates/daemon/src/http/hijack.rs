@@ -8,6 +8,7 @@
 
 use super::stream::{self, MULTIPLEXED, RAW};
 use super::{ApiError, Reply, websocket};
+use crate::server::cord::Tied;
 use crate::server::linger::Lingering;
 use crate::server::memory;
 use crate::server::peer::wait_until_read;
@@ -206,7 +207,7 @@ pub struct Session {
 impl Session {
     async fn run_upgraded(self, upgrade: OnUpgrade, wire: Wire) {
         match upgrade.await {
-            Ok(connection) => match connection.downcast::<TokioIo<Lingering<Prefixed<UnixStream>>>>() {
+            Ok(connection) => match connection.downcast::<TokioIo<Lingering<Prefixed<Tied<UnixStream>>>>>() {
                 Ok(parts) => {
                     let stream = parts.io.into_inner().into_inner();
                     wait_until_read(&stream).await;

@@ -1,20 +1,27 @@
-//! Who may see the panel: the one place that decides.
+//! Who is at the panel: the one place that decides. What that actor may do is decided by the node that it asks.
 //!
-//! A link (from `gantry panel`) or a password gives a session. Both are signed texts. Sessions are good at every manager,
-//! because their key follows from that of the cluster's CA. The page keeps its session itself and sends it with each
-//! request. A cookie would also go to whatever else listens on the same machine.
+//! A user of the cluster gets a session with a record, as from `gantry login --cluster`. Root, the bearer of a token, and everybody
+//! in a cluster without users get a signed text. That is good at every manager, because its key follows from that of the cluster's
+//! CA. The page keeps its session itself and sends it with each request. A cookie would also go to whatever else listens on the same
+//! machine.
 
+use super::signed::{Holder, Purpose, Signed, sign, verify};
 use super::{PanelError, PanelSettings, Way};
 use crate::daemon::Daemon;
 use crate::http::ApiError;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use crate::rights::actor::unknown;
+use crate::rights::{self, Actor, Visit, credentials};
+use crate::server::peer::Client;
 use gantry_registry::Users;
+use gantry_rights::Identity;
+use gantry_rights::api::TOKEN_PREFIX;
+use gantry_rights::edit::Step;
+use gantry_rights::record::{Password, Sort, Token, User};
 use http::{HeaderMap, StatusCode, header};
 use jiff::Timestamp;
 use ring::hmac;
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,14 +30,8 @@ use tokio::sync::watch;
 
 /// How long a link is good for one log-in, in seconds.
 const LINK: i64 = 10 * 60;
-/// How long a session lasts, in seconds.
-const SESSION: i64 = 12 * 60 * 60;
-/// So many wrong passwords are free.
-const FREE_GUESSES: u32 = 5;
-/// The longest wait after a wrong password, in seconds.
-const LONGEST_WAIT: i64 = 60;
-/// So many addresses are remembered that guess passwords.
-const GUESSERS: usize = 10_000;
+/// How often a stream looks whether the time of its session is over.
+const LOOK: Duration = Duration::from_secs(1);
 /// The protocol of WebSockets. Browsers can send a session with it, but no headers.
 pub const PROTOCOL: &str = "gantry";
 
@@ -43,42 +44,15 @@ pub struct Access {
     file: PathBuf,
     /// Changes when a session ends early.
     ended: watch::Sender<()>,
-    guesses: Mutex<HashMap<Option<IpAddr>, Guesses>>,
 }
 
-/// Passwords that were tried since the last right one.
-#[derive(Debug, Default)]
-struct Guesses {
-    tried: u32,
-    /// Nobody may try again before, in seconds since 1970.
-    next: i64,
-}
-
-/// Somebody who is logged in.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Somebody who is logged in, for one request.
+#[derive(Clone)]
 pub struct Session {
-    /// Its random name.
-    pub id: String,
-    /// Its end, in seconds since 1970.
-    pub until: i64,
-    /// Who has logged in with a password; empty for a link.
-    user: String,
-}
-
-/// What a signed text is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    Link,
-    Session,
-}
-
-impl Purpose {
-    fn word(self) -> &'static str {
-        match self {
-            Purpose::Link => "link",
-            Purpose::Session => "session",
-        }
-    }
+    /// Who it is.
+    pub actor: Actor,
+    /// Its text, unless it has a record.
+    pub signed: Option<Signed>,
 }
 
 impl Access {
@@ -108,101 +82,158 @@ impl Access {
             ),
             file,
             ended: watch::Sender::default(),
-            guesses: Mutex::default(),
         })
     }
 
     /// The keys of sessions. The first one signs.
     fn keys(&self, daemon: &Daemon) -> Vec<hmac::Key> {
-        let state = daemon.cluster.known_state();
-        let ca = state.as_ref().and_then(|state| Some(&state.cluster()?.secrets.ca_key));
-        let shared = ca.filter(|key| !key.is_empty()).map(|key| {
-            let secret = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), b"gantry panel");
-            hmac::Key::new(hmac::HMAC_SHA256, secret.as_ref())
-        });
+        let shared = credentials::managers_key(daemon, "gantry panel");
         // Those who were logged in before the node had a cluster stay so.
         shared.into_iter().chain([self.own.clone()]).collect()
     }
 
-    /// A token for one log-in at this node.
-    pub fn link(&self) -> Result<String, ApiError> {
-        sign(&self.own, Purpose::Link, Timestamp::now().as_second() + LINK, "")
+    /// A token for one log-in at this node, as this actor.
+    pub fn link(&self, actor: &Actor, client: &Client) -> Result<String, ApiError> {
+        let is_root =
+            actor.policy.has_users() || matches!(client, Client::Local(process) if process.uid == 0);
+        let holder = match &actor.identity {
+            Identity::Root if is_root => Holder::Root,
+            Identity::Root => Holder::Anybody(String::new()),
+            Identity::User(name) => Holder::User(name.clone()),
+            Identity::Token(id) => Holder::Token(id.clone()),
+            Identity::Socket(_) => return Err(super::closed_to_sockets()),
+        };
+        sign(&self.own, Purpose::Link, Timestamp::now().as_second() + LINK, &holder)
     }
 
     /// A new session for somebody who has a link.
-    pub fn enter_with_link(&self, daemon: &Daemon, token: &str) -> Result<String, ApiError> {
+    pub async fn enter_with_link(
+        &self,
+        daemon: &Daemon,
+        visit: &Visit,
+        token: &str,
+    ) -> Result<String, ApiError> {
+        visit.is_of("", "link");
         let link = verify(&self.own, Purpose::Link, token, Timestamp::now().as_second());
-        let refused = || ApiError::forbidden("this link was used or is too old: run `gantry panel` again");
-        let link = link.ok_or_else(refused)?;
-        if !self.spend(&link.id, link.until) {
-            return Err(refused());
+        let link = link.filter(|link| self.stands(daemon, link) && self.spend(&link.id, link.until));
+        let Some(link) = link else {
+            credentials::count_stranger(daemon, visit);
+            return Err(ApiError::forbidden("this link was used or is too old: run `gantry panel` again"));
+        };
+        Actor::new(daemon, identity(&link.holder), "link", visit.clone())?;
+        if let Holder::User(name) = &link.holder {
+            return Ok(credentials::open_session(daemon, visit, name, Vec::new()).await?.token);
         }
-        self.new_session(daemon, "")
+        if rights::has_users(daemon) {
+            // Root must get in to make room on a full disk.
+            drop(visit.begin());
+        }
+        self.signed_session(daemon, &link.holder)
     }
 
-    /// A new session for somebody who knows a password.
+    /// A new session for somebody who knows a password. The htpasswd file counts for those who have none in the cluster.
     pub async fn enter_with_password(
         &self,
         daemon: &Daemon,
-        peer: Option<IpAddr>,
+        visit: &Visit,
         user: &str,
         password: &str,
     ) -> Result<String, ApiError> {
+        let policy = rights::policy(daemon)?;
+        if !policy.has_users() {
+            self.check_file(daemon, visit, user, password).await?;
+            return self.signed_session(daemon, &Holder::Anybody(user.to_owned()));
+        }
+        // The users of providers choose their names themselves.
+        let of_file = policy.entry::<User>(user).filter(|(_, own)| {
+            own.origin.is_none()
+                && policy.get::<Password>(user).is_none()
+                && self.users.as_ref().is_some_and(|users| users.knows(user))
+        });
+        let unchanged = match of_file {
+            Some((entry, _)) => {
+                visit.is_of(user, "htpasswd");
+                let checked = self.check_file(daemon, visit, user, password).await;
+                // The answer does not tell who is in the file.
+                checked.map_err(|error| match error.status {
+                    StatusCode::FORBIDDEN => unknown(error.message),
+                    _ => error,
+                })?;
+                policy.rights(&Identity::User(user.to_owned()), daemon.cluster.now()).map_err(unknown)?;
+                Step::Rely(User::key(user), entry.version)
+            }
+            None => credentials::check_password(daemon, visit, user, password).await?,
+        };
+        Ok(credentials::open_session(daemon, visit, user, vec![unchanged]).await?.token)
+    }
+
+    async fn check_file(
+        &self,
+        daemon: &Daemon,
+        visit: &Visit,
+        user: &str,
+        password: &str,
+    ) -> Result<(), ApiError> {
         let Some(users) = &self.users else {
             return Err(ApiError::forbidden(
                 "this node has no passwords for the panel: run `gantry panel`, which prints a link",
             ));
         };
-        let peer = peer.map(network);
-        self.count_guess(peer)?;
-        if users.verify(user, password).await {
-            self.guesses().remove(&peer);
-            return self.new_session(daemon, user);
+        if credentials::guess(daemon, visit, user, async { Ok(users.verify(user, password).await) }).await? {
+            return Ok(());
         }
-        tracing::warn!(?peer, "wrong user or password for the panel");
+        tracing::warn!(from = %visit.source, "wrong user or password for the panel");
         Err(ApiError::forbidden("wrong user or password"))
     }
 
-    /// Each try counts before its password is looked at, so that many at once are not free.
-    fn count_guess(&self, peer: Option<IpAddr>) -> Result<(), ApiError> {
-        let now = Timestamp::now().as_second();
-        let mut all = self.guesses();
-        if all.len() >= GUESSERS {
-            all.retain(|_, guesses| guesses.next > now);
-        }
-        let guesses = all.entry(peer).or_default();
-        let wait = guesses.next - now;
-        if wait > 0 {
-            let message = format!("too many wrong passwords: try again in {wait} seconds");
-            return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, message));
-        }
-        guesses.tried = guesses.tried.saturating_add(1);
-        guesses.next = now + wait_after(guesses.tried);
-        Ok(())
+    fn signed_session(&self, daemon: &Daemon, holder: &Holder) -> Result<String, ApiError> {
+        let until = Timestamp::now().as_second() + credentials::SESSION.as_secs().cast_signed();
+        sign(&self.keys(daemon)[0], Purpose::Session, until, holder)
     }
 
-    fn new_session(&self, daemon: &Daemon, user: &str) -> Result<String, ApiError> {
-        sign(&self.keys(daemon)[0], Purpose::Session, Timestamp::now().as_second() + SESSION, user)
-    }
-
-    /// Decides about a request.
-    pub fn allow<B>(
+    /// Finds out who has sent a request.
+    pub async fn allow(
         &self,
         daemon: &Daemon,
-        way: Way,
-        request: &http::Request<B>,
+        visit: Visit,
+        headers: &HeaderMap,
     ) -> Result<Session, ApiError> {
-        same_site(way, request.headers())?;
+        let refused = || ApiError::new(StatusCode::UNAUTHORIZED, "log in first");
+        let Some(token) = token(headers) else {
+            // Each page that is opened begins so.
+            visit.keep_quiet();
+            return Err(refused());
+        };
+        visit.is_of("", "panel");
+        if token.starts_with(TOKEN_PREFIX) {
+            let (identity, by) = credentials::bearer(daemon, token).await?;
+            let actor = Actor::new(daemon, identity, &format!("panel, {by}"), visit)?;
+            // Logging out removes the record, and a program may need its token.
+            let is_session = |id: &str| actor.policy.get::<Token>(id).is_some_and(|token| token.session);
+            return match &actor.identity {
+                Identity::Token(id) if is_session(id) => Ok(Session { actor, signed: None }),
+                _ => Err(unknown("the panel takes sessions, and no other tokens: run `gantry panel`")),
+            };
+        }
         let now = Timestamp::now().as_second();
-        let token = token(request.headers());
-        let session = token.and_then(|token| {
-            self.keys(daemon).iter().find_map(|key| verify(key, Purpose::Session, token, now))
-        });
+        let signed = self.keys(daemon).iter().find_map(|key| verify(key, Purpose::Session, token, now));
+        let signed = signed.filter(|signed| self.stands(daemon, signed)).ok_or_else(refused)?;
+        let by = match &signed.holder {
+            Holder::Token(id) => format!("panel, token {id}"),
+            _ => "panel".to_owned(),
+        };
+        Ok(Session { actor: Actor::new(daemon, identity(&signed.holder), &by, visit)?, signed: Some(signed) })
+    }
+
+    /// Whether a signed text is still good.
+    fn stands(&self, daemon: &Daemon, signed: &Signed) -> bool {
         let is_known =
-            |user: &str| user.is_empty() || self.users.as_ref().is_none_or(|users| users.knows(user));
-        let session =
-            session.filter(|session| !self.spent().contains_key(&session.id) && is_known(&session.user));
-        session.ok_or_else(|| ApiError::new(StatusCode::UNAUTHORIZED, "log in first"))
+            |name: &str| name.is_empty() || self.users.as_ref().is_none_or(|users| users.knows(name));
+        let is_held = match &signed.holder {
+            Holder::Anybody(name) => !rights::has_users(daemon) && is_known(name),
+            Holder::Root | Holder::Token(_) | Holder::User(_) => true,
+        };
+        is_held && signed.until > Timestamp::now().as_second() && !self.spent().contains_key(&signed.id)
     }
 
     /// Ends a session.
@@ -212,15 +243,22 @@ impl Access {
     }
 
     /// Returns when the session is over.
-    pub async fn over(&self, session: &Session) {
+    pub async fn over(&self, daemon: &Daemon, session: &Session) {
         let mut ended = self.ended.subscribe();
-        let left = session.until - Timestamp::now().as_second();
-        let until = tokio::time::sleep(Duration::from_secs(left.try_into().unwrap_or(0)));
-        tokio::pin!(until);
-        while !self.spent().contains_key(&session.id) {
+        loop {
+            let policy = daemon.cluster.policy();
+            let identity = &session.actor.identity;
+            let has_rights = *identity == Identity::Root
+                || policy
+                    .as_ref()
+                    .is_some_and(|policy| policy.rights(identity, daemon.cluster.now()).is_ok());
+            if !has_rights || session.signed.as_ref().is_some_and(|signed| !self.stands(daemon, signed)) {
+                return;
+            }
             tokio::select! {
-                () = &mut until => return,
-                changed = ended.changed() => if changed.is_err() { return },
+                _ = daemon.cluster.next_policy(policy.as_ref()) => {}
+                _ = ended.changed() => {}
+                () = tokio::time::sleep(LOOK) => {}
             }
         }
     }
@@ -242,17 +280,13 @@ impl Access {
     fn spent(&self) -> MutexGuard<'_, HashMap<String, i64>> {
         self.spent.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    fn guesses(&self) -> MutexGuard<'_, HashMap<Option<IpAddr>, Guesses>> {
-        self.guesses.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
-/// Whoever has an IPv6 address usually has 64 bits of them.
-fn network(address: IpAddr) -> IpAddr {
-    match address {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        four => four,
+fn identity(holder: &Holder) -> Identity {
+    match holder {
+        Holder::Root | Holder::Anybody(_) => Identity::Root,
+        Holder::Token(id) => Identity::Token(id.clone()),
+        Holder::User(name) => Identity::User(name.clone()),
     }
 }
 
@@ -265,14 +299,6 @@ fn token(headers: &HeaderMap) -> Option<&str> {
     bearer.or_else(protocols)
 }
 
-/// The pause after a wrong password: none at first, then twice as long each time.
-fn wait_after(wrong: u32) -> i64 {
-    match wrong.checked_sub(FREE_GUESSES) {
-        None => 0,
-        Some(more) => 1i64.checked_shl(more).unwrap_or(LONGEST_WAIT).clamp(1, LONGEST_WAIT),
-    }
-}
-
 fn new_key(path: &Path) -> std::io::Result<Vec<u8>> {
     use std::io::Write;
     let mut secret = vec![0; 32];
@@ -281,26 +307,6 @@ fn new_key(path: &Path) -> std::io::Result<Vec<u8>> {
         std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     file.write_all(&secret)?;
     Ok(secret)
-}
-
-/// `PURPOSE.UNTIL.ID.USER.SIGNATURE`
-fn sign(key: &hmac::Key, purpose: Purpose, until: i64, user: &str) -> Result<String, ApiError> {
-    let mut id = [0; 16];
-    getrandom::fill(&mut id).map_err(|error| ApiError::internal(format!("draw a token: {error}")))?;
-    let text = format!("{}.{until}.{}.{}", purpose.word(), BASE64.encode(id), BASE64.encode(user));
-    let signature = hmac::sign(key, text.as_bytes());
-    Ok(format!("{text}.{}", BASE64.encode(signature)))
-}
-
-/// What a signed text says, if it is good now.
-fn verify(key: &hmac::Key, purpose: Purpose, text: &str, now: i64) -> Option<Session> {
-    let (signed, signature) = text.rsplit_once('.')?;
-    hmac::verify(key, signed.as_bytes(), &BASE64.decode(signature).ok()?).ok()?;
-    let mut parts = signed.strip_prefix(purpose.word())?.strip_prefix('.')?.split('.');
-    let until = parts.next()?.parse().ok().filter(|until| *until > now)?;
-    let id = parts.next()?.to_owned();
-    let user = String::from_utf8(BASE64.decode(parts.next()?).ok()?).ok()?;
-    Some(Session { id, until, user })
 }
 
 /// Refuses what pages of other sites send. A name that leads to this machine only by a trick of its owner's DNS is another
@@ -323,7 +329,8 @@ pub fn same_site(way: Way, headers: &HeaderMap) -> Result<(), ApiError> {
     }
 }
 
-fn is_loopback(host: &str) -> bool {
+/// Whether `HOST[:PORT]` is this machine.
+pub fn is_loopback(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next(),
         None => host.split(':').next(),
@@ -335,31 +342,6 @@ fn is_loopback(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn key(secret: &[u8]) -> hmac::Key {
-        hmac::Key::new(hmac::HMAC_SHA256, secret)
-    }
-
-    #[test]
-    fn only_what_was_signed_for_this_purpose_is_good() {
-        let key_a = key(b"a");
-        let link = sign(&key_a, Purpose::Link, 100, "").unwrap();
-        assert!(verify(&key_a, Purpose::Link, &link, 99).is_some());
-        let session = sign(&key_a, Purpose::Session, 100, "anna.b").unwrap();
-        assert_eq!(verify(&key_a, Purpose::Session, &session, 99).unwrap().user, "anna.b");
-        assert_eq!(verify(&key_a, Purpose::Link, &link, 100), None, "too old");
-        assert_eq!(verify(&key_a, Purpose::Session, &link, 99), None, "a link is no session");
-        assert_eq!(verify(&key(b"b"), Purpose::Link, &link, 99), None, "another cluster's");
-        assert_eq!(verify(&key_a, Purpose::Link, &link.replace(".100.", ".900."), 99), None);
-        for rubbish in ["", ".", "link", "link.1", "session.9999999999999.x."] {
-            assert_eq!(verify(&key_a, Purpose::Session, rubbish, 0), None, "{rubbish}");
-        }
-    }
-
-    #[test]
-    fn guessing_gets_slower_and_never_ends() {
-        assert_eq!([0, 4, 5, 6, 8, 20, u32::MAX].map(wait_after), [0, 0, 1, 2, 8, 60, 60]);
-    }
 
     #[test]
     fn other_sites_are_refused() {

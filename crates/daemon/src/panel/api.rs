@@ -1,10 +1,12 @@
 //! From the browser to the API of a node, this one or another.
 
 use super::access::PROTOCOL;
+use super::signed::Signed;
 use super::{Panel, Session};
 use crate::daemon::Daemon;
 use crate::http::websocket::{self, Handshake, Payload};
 use crate::http::{ApiError, Hijack, Reply, client};
+use crate::rights::{Actor, introduction};
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use bytes::Bytes;
@@ -19,7 +21,7 @@ use tokio::net::UnixStream;
 use tokio_tungstenite::tungstenite::protocol::Message;
 
 /// The name of the node that answers.
-const HERE: &str = "here";
+pub const HERE: &str = "here";
 /// What the panel has no use for: keys of the cluster, and more ways into the panel.
 const CLOSED: [&str; 3] = ["/swarm/unlockkey", "/gantry/store", "/gantry/panel"];
 
@@ -32,7 +34,7 @@ pub async fn pass(
 ) -> Reply {
     let browser = upgrade::on(&mut request);
     *request.uri_mut() = target(request.uri(), "/api/")?;
-    let mut response = ask(&panel.daemon, &node, request).await?;
+    let mut response = ask_as(&panel.daemon, &node, &session.actor, request).await?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let node = upgrade::on(&mut response);
         tokio::spawn(carry(panel.daemon, session, browser, node));
@@ -49,7 +51,7 @@ fn while_logged_in(
     session: Session,
     body: Incoming,
 ) -> impl Stream<Item = Result<Bytes, hyper::Error>> + Send {
-    body.into_data_stream().take_until(Box::pin(async move { daemon.panel.over(&session).await }))
+    body.into_data_stream().take_until(Box::pin(async move { daemon.panel.over(&daemon, &session).await }))
 }
 
 /// Sends an answer that doesn't end as messages of a WebSocket. The first one is its content type.
@@ -64,7 +66,7 @@ pub async fn follow(
     let handshake = Handshake::read(&headers, Payload::Binary)?;
     let mut request = Request::new(Body::empty());
     *request.uri_mut() = target(&uri, "/follow/")?;
-    let answer = ask(&panel.daemon, &node, request).await?;
+    let answer = ask_as(&panel.daemon, &node, &session.actor, request).await?;
     if !answer.status().is_success() {
         return Ok(answer.map(Body::new));
     }
@@ -79,13 +81,38 @@ pub async fn follow(
     Ok(response)
 }
 
-/// Sends a request to a node, this one or another.
+/// Sends a request of the daemon's own to a node, this one or another.
 pub(crate) async fn ask(
     daemon: &Daemon,
     node: &str,
+    request: Request,
+) -> Result<http::Response<Incoming>, ApiError> {
+    send(connect(daemon, node).await?, node, request).await
+}
+
+/// Sends an actor's request. The node decides about it, and notes it.
+async fn ask_as(
+    daemon: &Daemon,
+    node: &str,
+    actor: &Actor,
+    request: Request,
+) -> Result<http::Response<Incoming>, ApiError> {
+    actor.visit.keep_quiet();
+    send(connect_as(daemon, node, actor).await?, node, request).await
+}
+
+/// A connection to a node's API on which all requests are the actor's.
+pub async fn connect_as(daemon: &Daemon, node: &str, actor: &Actor) -> Result<UnixStream, ApiError> {
+    let mut stream = connect(daemon, node).await?;
+    introduction::introduce(daemon, actor, &mut stream).await?;
+    Ok(stream)
+}
+
+async fn send(
+    stream: UnixStream,
+    node: &str,
     mut request: Request,
 ) -> Result<http::Response<Incoming>, ApiError> {
-    let stream = connect(daemon, node).await?;
     let failed = |error| ApiError::unavailable(format!("ask node {node}: {error}"));
     let headers = request.headers_mut();
     for own in [header::AUTHORIZATION, header::SEC_WEBSOCKET_PROTOCOL, header::COOKIE] {
@@ -96,7 +123,7 @@ pub(crate) async fn ask(
 }
 
 /// Ends a session at another manager, if that answers.
-pub async fn end_at(daemon: Arc<Daemon>, node: String, id: String, until: i64) {
+pub async fn end_at(daemon: Arc<Daemon>, node: String, Signed { id, until, .. }: Signed) {
     let request = Request::post(format!("/gantry/panel/end?id={id}&until={until}")).body(Body::empty());
     let Ok(request) = request else { return };
     if let Err(error) = ask(&daemon, &node, request).await {
@@ -138,7 +165,7 @@ async fn carry(daemon: Arc<Daemon>, session: Session, browser: upgrade::OnUpgrad
     let (mut browser, mut node) = (TokioIo::new(browser), TokioIo::new(node));
     tokio::select! {
         _ = tokio::io::copy_bidirectional(&mut browser, &mut node) => {}
-        () = daemon.panel.over(&session) => {}
+        () = daemon.panel.over(&daemon, &session) => {}
     }
 }
 

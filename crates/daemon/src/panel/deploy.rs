@@ -1,18 +1,29 @@
 //! `POST /deploy`: runs an application from a Compose file, says what that would change, or does something else with a whole
 //! application, such as removing it.
 //!
-//! The command line knows how to do that. So this node runs it with its own socket, and passes its words on.
+//! The command line knows how to do that. So this node runs it as the actor, and passes its words on.
 
-use super::Panel;
+mod cell;
+
+pub use cell::confine;
+
+use super::{Panel, Session};
+use crate::daemon::Daemon;
 use crate::http::{ApiError, Json, Reply, stream};
+use crate::rights::Actor;
 use crate::settings::Host;
+use axum::Extension;
 use axum::extract::State;
 use bytes::Bytes;
+use cell::Cell;
 use futures_util::StreamExt;
 use gantry_model::container::check_name;
+use gantry_rights::{Kind, Verb};
+use http::StatusCode;
 use serde::Deserialize;
 use std::io;
 use std::process::{ExitStatus, Stdio};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::process::{Child, Command};
@@ -24,6 +35,11 @@ use tokio_util::io::ReaderStream;
 const PIECES: usize = 64;
 /// How long a command waits for a browser that takes no words.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// So many commands of one limited user run at a time. Each is a process of the manager.
+const OF_ONE: usize = 4;
+
+/// The names of the limited users whose commands run, once for each command.
+static RUNNING: Mutex<Vec<Weak<str>>> = Mutex::new(Vec::new());
 
 /// What to do with an application.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -80,30 +96,20 @@ impl Order {
 }
 
 /// Answers with the words of the command, and at the end with its exit status.
-pub async fn deploy(State(panel): State<Panel>, Json(order): Json<Order>) -> Reply {
+pub async fn deploy(
+    State(Panel { daemon, .. }): State<Panel>,
+    Extension(session): Extension<Session>,
+    Json(order): Json<Order>,
+) -> Reply {
     check_name(&order.name).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let socket = panel.daemon.settings.hosts.iter().find_map(|host| match host {
-        Host::Unix(path) => Some(path.clone()),
-        Host::Tcp(_) => None,
-    });
-    let socket = socket.ok_or_else(|| ApiError::unavailable("this needs a daemon with a unix socket"))?;
-    let failed = |act: &str| {
-        let act = act.to_owned();
-        move |error: io::Error| ApiError::internal(format!("{act}: {error}"))
-    };
-    let folder = panel.daemon.settings.run_root.join("panel");
-    std::fs::create_dir_all(&folder).map_err(failed("make a folder for the application"))?;
-    // The file of a daemon that runs on may have been replaced.
-    let mut command = Command::new("/proc/self/exe");
+    let actor = &session.actor;
+    let turn = admit(actor, &order)?;
+    // Without users, the command is a client as any other.
+    let cell = actor.policy.has_users().then(|| Cell::open(&daemon, actor)).transpose();
+    let cell = cell.map_err(failed("make a socket for the command line"))?;
+    let mut command = command(&daemon, actor, cell.as_ref())?;
     command
-        .arg("--host")
-        .arg(format!("unix://{}", socket.display()))
         .args(order.words())
-        // Files that the application names are looked for there, and not among those of the daemon.
-        .current_dir(&folder)
-        .env_clear()
-        .env("HOME", "/root")
-        .env("PATH", std::env::var_os("PATH").unwrap_or_default())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -113,8 +119,70 @@ pub async fn deploy(State(panel): State<Panel>, Json(order): Json<Order>) -> Rep
         input.write_all(order.file.as_bytes()).await.map_err(failed("tell the command line the file"))?;
     }
     let (listener, words) = mpsc::channel(PIECES);
-    tokio::spawn(attend(child, order.act, listener));
-    Ok(stream::chunks("text/plain; charset=utf-8", ReceiverStream::new(words)))
+    tokio::spawn(async move {
+        attend(child, order.act, listener).await;
+        drop((cell, turn));
+    });
+    let over = Box::pin(async move { daemon.panel.over(&daemon, &session).await });
+    Ok(stream::chunks("text/plain; charset=utf-8", ReceiverStream::new(words).take_until(over)))
+}
+
+fn failed(act: &str) -> impl FnOnce(io::Error) -> ApiError {
+    move |error| ApiError::internal(format!("{act}: {error}"))
+}
+
+/// Notes the order, and gives a limited actor a turn. The API decides about each request of the command.
+fn admit(actor: &Actor, order: &Order) -> Result<Option<Arc<str>>, ApiError> {
+    actor.visit.is_about(&format!("{:?}", order.act).to_lowercase(), "application", &order.name);
+    if actor.is_unlimited() {
+        if actor.policy.has_users() {
+            // Somebody must be able to make room on a full disk.
+            drop(actor.visit.begin());
+        }
+        return Ok(None);
+    }
+    actor.demand_some(Verb::Read, Kind::Service)?;
+    actor.visit.begin()?;
+    let name: Arc<str> = actor.name().into();
+    let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+    running.retain(|one| one.strong_count() > 0);
+    if running.iter().filter_map(Weak::upgrade).filter(|other| *other == name).count() >= OF_ONE {
+        let message = format!("{name} has {OF_ONE} deployments under way at this panel: wait until one ends");
+        return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, message));
+    }
+    running.push(Arc::downgrade(&name));
+    Ok(Some(name))
+}
+
+/// The command line, without its command. Only who may do everything gets the host's files, programs and credentials.
+fn command(daemon: &Daemon, actor: &Actor, cell: Option<&Cell>) -> Result<Command, ApiError> {
+    // The file of a daemon that runs on may have been replaced.
+    let mut command = Command::new("/proc/self/exe");
+    command.env_clear().envs(cell.map(|_| ("GANTRY_REMOTE", "1")));
+    let socket = match (cell, actor.is_unlimited()) {
+        (Some(cell), false) => {
+            command.current_dir(cell.path()).arg("confined").arg(format!("--host=unix:///{}", cell::SOCKET));
+            return Ok(command);
+        }
+        (Some(cell), true) => Some(cell.path().join(cell::SOCKET)),
+        (None, _) => {
+            actor.demand_all()?;
+            daemon.settings.hosts.iter().find_map(|host| match host {
+                Host::Unix(path) => Some(path.clone()),
+                Host::Tcp(_) => None,
+            })
+        }
+    };
+    let socket = socket.ok_or_else(|| ApiError::unavailable("this needs a daemon with a unix socket"))?;
+    let folder = daemon.settings.run_root.join("panel");
+    std::fs::create_dir_all(&folder).map_err(failed("make a folder for the application"))?;
+    command
+        .arg(format!("--host=unix://{}", socket.display()))
+        // Files that the application names are looked for there, and not among those of the daemon.
+        .current_dir(&folder)
+        .env("HOME", "/root")
+        .env("PATH", std::env::var_os("PATH").unwrap_or_default());
+    Ok(command)
 }
 
 /// Waits for the command. Only a look ends with the one who looks.

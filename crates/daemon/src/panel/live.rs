@@ -1,4 +1,4 @@
-//! `GET /live`: what this manager knows, and then every change of it, as messages of a WebSocket.
+//! `GET /live`: what this manager knows and the actor may read, and then every change of it, as messages of a WebSocket.
 //!
 //! Each message has the objects that are new or have changed, in rows that are as short as pictures of thousands of tasks
 //! need, and the ids of those that are gone. The first one has everything.
@@ -7,6 +7,8 @@ use super::access::PROTOCOL;
 use super::{Panel, Session};
 use crate::daemon::Daemon;
 use crate::http::{Hijack, Reply, websocket};
+use crate::rights::Actor;
+use crate::rights::subject::{sees_service, sees_task};
 use axum::extract::State;
 use futures_util::stream;
 use gantry_compose::application::{LABEL_PROJECT, LABEL_STACK};
@@ -15,6 +17,7 @@ use gantry_model::node::Node;
 use gantry_model::service::{Service, ServiceMode};
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::status::is_up_to_date;
+use gantry_rights::{Act, Kind, Verb};
 use http::HeaderMap;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -41,14 +44,16 @@ pub async fn live(
     let handshake = websocket::Handshake::read(&headers, websocket::Payload::Text)?;
     let daemon = panel.daemon;
     let mut response = hijack.upgrade("websocket", async move |connection| {
-        let picture = Picture::default();
-        let changes = stream::unfold((Arc::clone(&daemon), picture), async |(daemon, mut picture)| {
-            let text = picture.next(&daemon).await;
-            Some((Message::text(text), (daemon, picture)))
-        });
+        let changes = stream::unfold(
+            (Arc::clone(&daemon), session.actor.clone(), Picture::default()),
+            async |(daemon, actor, mut picture)| {
+                let text = picture.next(&daemon, &actor).await?;
+                Some((Message::text(text), (daemon, actor, picture)))
+            },
+        );
         tokio::select! {
             () = websocket::tell(connection, Box::pin(changes)) => {}
-            () = daemon.panel.over(&session) => {}
+            () = daemon.panel.over(&daemon, &session) => {}
         }
     })?;
     handshake.accept_as(PROTOCOL, &mut response);
@@ -94,29 +99,30 @@ impl Change {
 }
 
 impl Picture {
-    /// Waits for a change, and returns the message about it.
-    async fn next(&mut self, daemon: &Daemon) -> String {
+    /// Waits for a change, and returns the message about it. Each look is with the rights of that moment.
+    async fn next(&mut self, daemon: &Daemon, actor: &Actor) -> Option<String> {
         for look in 0.. {
             if std::mem::replace(&mut self.is_begun, true) {
                 tokio::time::sleep(PACE).await;
             }
-            let change = self.change(daemon);
+            let change = self.change(daemon, &actor.by_now(daemon).ok()?);
             if !change.is_empty() || look == SILENCE {
-                return serde_json::to_string(&change).unwrap_or_default();
+                return serde_json::to_string(&change).ok();
             }
         }
-        String::new()
+        None
     }
 
-    fn change(&mut self, daemon: &Daemon) -> Change {
+    fn change(&mut self, daemon: &Daemon, actor: &Actor) -> Change {
         let mut change = Change::default();
-        let here = raw(&here(daemon));
+        let here = raw(&here(daemon, actor));
         let mark = hash(&here);
         if std::mem::replace(&mut self.here, mark) != mark {
             change.here = Some(here);
         }
         // Nothing is known before the first look.
-        if let Some(alerts) = daemon.alerts.known() {
+        let alerts = if actor.may(&system()) { daemon.alerts.known() } else { Some(Vec::new()) };
+        if let Some(alerts) = alerts {
             let alerts = raw(&alerts);
             let mark = hash(&alerts);
             if std::mem::replace(&mut self.alerts, mark) != mark {
@@ -131,11 +137,12 @@ impl Picture {
             }
             seen.insert(id.to_owned(), mark);
         };
-        for node in daemon.cluster.known_nodes() {
+        let sees_nodes = actor.rights.reach(Verb::Read, Kind::Node);
+        for node in daemon.cluster.known_nodes().into_iter().filter(|_| sees_nodes) {
             tell(node.id.as_str(), raw(&node_row(&node)), &mut change.nodes);
         }
         if let Some(state) = daemon.cluster.known_state() {
-            for service in state.services().iter() {
+            for service in state.services().iter().filter(|service| sees_service(actor, &service.spec)) {
                 tell(service.id.as_str(), raw(&service_row(service)), &mut change.services);
             }
             // A task that is to go is shown until it has stopped, one that has done its work as long as it counts.
@@ -148,7 +155,7 @@ impl Picture {
                     || !task.status.state.is_terminal()
                     || has_done(task)
             };
-            for task in state.tasks().iter().filter(is_shown) {
+            for task in state.tasks().iter().filter(is_shown).filter(|task| sees_task(actor, &state, task)) {
                 tell(task.id.as_str(), raw(&task_row(task)), &mut change.tasks);
             }
         }
@@ -180,9 +187,20 @@ struct Here<'a> {
     swarm: &'static str,
     #[serde(skip_serializing_if = "String::is_empty")]
     error: String,
+    /// Who is logged in, if the cluster has users.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<String>,
+    /// Why there are no alerts and figures. The pages then don't ask for them, which would fill the audit log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    no_system: Option<String>,
 }
 
-fn here(daemon: &Daemon) -> Here<'_> {
+/// The right to see what is about all teams at once.
+fn system() -> Act<'static> {
+    Act::on_all(Verb::Read, Kind::System)
+}
+
+fn here<'d>(daemon: &'d Daemon, actor: &Actor) -> Here<'d> {
     let info = daemon.cluster.info();
     Here {
         name: &daemon.name,
@@ -190,6 +208,8 @@ fn here(daemon: &Daemon) -> Here<'_> {
         version: env!("CARGO_PKG_VERSION"),
         swarm: daemon.swarm_word(),
         error: info.error,
+        user: actor.policy.has_users().then(|| actor.name()),
+        no_system: (!actor.may(&system())).then(|| actor.explain(&system()).message),
     }
 }
 

@@ -8,6 +8,7 @@
 use crate::daemon::{Daemon, Shared};
 use crate::executor;
 use crate::http::{ApiError, Call, Json, Reply, stream};
+use crate::rights::{Actor, admission};
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::post;
@@ -17,6 +18,7 @@ use gantry_api::container::{CreateBody, CreateResponse};
 use gantry_engine::CreateRequest;
 use gantry_model::container::ReadOnlyDepth;
 use gantry_model::service::ServiceSpec;
+use gantry_rights::{Kind, Verb};
 use http::StatusCode;
 use serde::Deserialize;
 use std::collections::{BTreeMap, HashMap};
@@ -43,7 +45,7 @@ struct SingleBody {
 }
 
 /// Creates a container that is like those of a service, but belongs to no task.
-async fn create(daemon: Shared, call: Call, Json(mut body): Json<SingleBody>) -> Reply {
+async fn create(daemon: Shared, actor: Actor, call: Call, Json(mut body): Json<SingleBody>) -> Reply {
     if !body.use_aliases {
         body.service.task_template.networks.iter_mut().for_each(|network| network.aliases.clear());
     }
@@ -57,9 +59,22 @@ async fn create(daemon: Shared, call: Call, Json(mut body): Json<SingleBody>) ->
         files: Vec::new(),
     };
     let state = daemon.cluster.state().await?;
+    if !actor.is_unlimited() {
+        actor.claim(
+            Verb::Create,
+            Kind::Container,
+            asked.name.as_deref().unwrap_or_default(),
+            &mut body.service.labels,
+        )?;
+        admission::service::template(&daemon, &actor, &state, &mut body.service)?;
+        // This container is made here and now, so its own admission sees all that it names.
+        if let Some(container) = &mut body.service.task_template.container_spec {
+            container.labels.retain(|key, _| !key.starts_with(gantry_engine::LABEL_SAME));
+        }
+    }
     let request = executor::single(&daemon.engine, body.service, asked, &state, &daemon.name);
     let request = request.map_err(|error| ApiError::bad_request(error.0))?;
-    let created = daemon.engine.containers.create(request).await?;
+    let created = admission::container::create(&daemon, &actor, request).await?;
     let answer = CreateResponse { id: created.id.to_string(), warnings: created.warnings };
     stream::with_status(StatusCode::CREATED, &answer)
 }
@@ -83,7 +98,10 @@ impl Locks {
 
 /// Answers with an empty line as soon as the client has the lock. Without `wait=1`, it is refused if another client has
 /// it.
-async fn lock(daemon: Shared, Path(name): Path<String>, call: Call) -> Reply {
+async fn lock(daemon: Shared, actor: Actor, Path(name): Path<String>, call: Call) -> Reply {
+    if !actor.is_unlimited() {
+        admission::release::application(&actor, &*daemon.cluster.state().await?, &name, Verb::Operate)?;
+    }
     let lock = daemon.applications.of(&name);
     let taken = Arc::clone(&lock).try_lock_owned();
     if taken.is_err() && !call.query.flag("wait") {

@@ -1,11 +1,13 @@
 //! The endpoints of builds: BuildKit's protocol, the classic `POST /build`, and the build cache.
 
+use crate::builds::backend::Backend;
 use crate::builds::cache::{self, Filter, word};
 use crate::builds::classic::{self, Order, Origin};
-use crate::builds::here;
+use crate::builds::here::{self, Source};
 use crate::daemon::{Daemon, Shared};
 use crate::http::hijack::Hijack;
 use crate::http::{ApiError, Call, Json, Reply, body, progress, stream};
+use crate::rights::Actor;
 use crate::server::peer::Caller;
 use crate::telemetry::span::carried;
 use axum::extract::Request;
@@ -20,7 +22,7 @@ use gantry_api::build::BuildOrder;
 use gantry_api::progress::JsonMessage;
 use gantry_api::time::{format, parse_bound};
 use gantry_builder::{Kept, Removal};
-use gantry_buildkit::{Direct, Offer, Told};
+use gantry_buildkit::{Direct, Offer, Server, Told};
 use http::HeaderMap;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -37,17 +39,18 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/build", post(build))
         .route("/build/prune", post(prune))
         .route("/gantry/build", post(build_here))
+        .route("/gantry/build/archive", post(build_sent))
 }
 
 /// `POST /grpc`: the client calls the builder.
-async fn grpc(daemon: Shared, hijack: Hijack) -> Reply {
-    let server = daemon.builds.clone();
+async fn grpc(daemon: Shared, actor: Actor, hijack: Hijack) -> Reply {
+    let server = daemon.builds.server(&daemon, actor)?;
     hijack.upgrade("h2c", move |connection| async move { server.serve(connection).await })
 }
 
 /// `POST /session`: the builder calls the client.
-async fn session(daemon: Shared, headers: HeaderMap, hijack: Hijack) -> Reply {
-    let (server, offer) = (daemon.builds.clone(), Offer::read(&headers));
+async fn session(daemon: Shared, actor: Actor, headers: HeaderMap, hijack: Hijack) -> Reply {
+    let (server, offer) = (daemon.builds.server(&daemon, actor)?, Offer::read(&headers));
     hijack.upgrade("h2c", move |connection| async move {
         if let Err(error) = server.sessions().serve(connection, offer).await {
             tracing::debug!(error = gantry_model::error::chain(&error), "a build's session ended");
@@ -56,25 +59,26 @@ async fn session(daemon: Shared, headers: HeaderMap, hijack: Hijack) -> Reply {
 }
 
 /// `POST /build`. Clients with a session ask for version 2 and read BuildKit's status messages; others read lines of text.
-async fn build(daemon: Shared, call: Call, request: Request) -> Reply {
+async fn build(daemon: Shared, actor: Actor, call: Call, request: Request) -> Reply {
     let order = Order::read(&call, request.headers())?;
     let remote = call.query.text("remote").filter(|remote| !remote.is_empty());
     if call.query.text("version") == Some("2") && remote == Some("client-session") {
-        return Ok(build_in_session(&daemon, &call, order));
+        return Ok(build_in_session(&daemon.builds.server(&daemon, actor)?, &call, order));
     }
     let origin = match remote {
         Some(url) => Origin::Remote(url.to_owned()),
         None => Origin::Archive(body::reader(request.into_body())),
     };
-    let node = daemon.node.clone();
-    progress::run(move |reports| async move { classic::build(&node, order, origin, reports).await }).await
+    let daemon = Arc::clone(&daemon);
+    progress::run(move |reports| async move { classic::build(&daemon, &actor, order, origin, reports).await })
+        .await
 }
 
-fn build_in_session(daemon: &Daemon, call: &Call, order: Order) -> Response {
+fn build_in_session(server: &Server<Backend>, call: &Call, order: Order) -> Response {
     let text = |name: &str| call.query.text(name).unwrap_or_default().to_owned();
     let id = Some(text("buildid")).filter(|id| !id.is_empty()).unwrap_or_else(|| text("session"));
     let direct = Direct { id, session: text("session"), options: order.options, names: order.names };
-    let lines = daemon.builds.order(direct).map(|told| {
+    let lines = server.order(direct).map(|told| {
         let message = match told {
             Told::Status(message) => JsonMessage {
                 id: Some("moby.buildkit.trace".to_owned()),
@@ -91,20 +95,26 @@ fn build_in_session(daemon: &Daemon, call: &Call, order: Order) -> Response {
     stream::chunks("application/json", lines)
 }
 
-/// `POST /gantry/build`. The build ends when its client goes.
+/// `POST /gantry/build`.
 async fn build_here(
     daemon: Shared,
+    actor: Actor,
     caller: Option<Extension<Caller>>,
     Json(order): Json<BuildOrder>,
 ) -> Reply {
-    let Some(Extension(caller)) = caller else {
-        return Err(ApiError::bad_request(
-            "this endpoint is for clients on the daemon's own machine, over its unix socket",
-        ));
-    };
-    let node = daemon.node.clone();
+    let source = Source::Folders(caller.map(|Extension(caller)| caller));
+    follow(Arc::clone(&daemon), actor, (order, source)).await
+}
+
+/// `POST /gantry/build/archive`.
+async fn build_sent(daemon: Shared, actor: Actor, request: Request) -> Reply {
+    follow(Arc::clone(&daemon), actor, here::read_order(request.into_body()).await?).await
+}
+
+/// Answers with the news of a build. It ends when its client goes.
+async fn follow(daemon: Arc<Daemon>, actor: Actor, order: (BuildOrder, Source)) -> Reply {
     let (sender, receiver) = unbounded_channel();
-    let work = carried(async move { here::build(&node, caller, order, sender).await });
+    let work = carried(async move { here::build(&daemon, &actor, order, sender).await });
     let work = AbortOnDropHandle::new(tokio::spawn(work));
     let mut news = UnboundedReceiverStream::new(receiver);
     // Without any news, the order itself was wrong.

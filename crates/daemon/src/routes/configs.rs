@@ -3,11 +3,13 @@
 use super::swarm::version;
 use crate::daemon::{Daemon, Shared};
 use crate::http::{Call, Json, Reply, stream};
+use crate::rights::subject::Thing;
+use crate::rights::{Actor, Pinned, admission};
 use axum::Router;
-use axum::extract::Path;
 use axum::routing::{get, post};
 use gantry_api::filters::Filters;
 use gantry_model::secret::{Config, DataSpec};
+use gantry_rights::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
 use std::sync::Arc;
@@ -24,10 +26,12 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
 /// The filters for lists of configs.
 const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
 
-async fn list(daemon: Shared, call: Call) -> Reply {
+async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     let found = daemon.cluster.configs().await?;
-    let wanted = found.iter().filter(|config| matches(&filters, config));
+    let wanted = found.iter().filter(|config| {
+        matches(&filters, config) && actor.may(&Thing::data(Kind::Config, "", &config.spec).act(Verb::Read))
+    });
     stream::json(&wanted.map(public).collect::<Vec<_>>())
 }
 
@@ -43,21 +47,34 @@ fn public(config: &Config) -> Config {
     config.clone()
 }
 
-async fn inspect(daemon: Shared, Path(id): Path<String>) -> Reply {
+async fn inspect(daemon: Shared, Pinned(id): Pinned) -> Reply {
     stream::json(&public(&daemon.cluster.config(&id).await?))
 }
 
-async fn create(daemon: Shared, Json(spec): Json<DataSpec>) -> Reply {
+async fn create(daemon: Shared, actor: Actor, Json(mut spec): Json<DataSpec>) -> Reply {
+    admission::data(&actor, Kind::Config, &mut spec, None)?;
+    admission::release::create(&daemon, &actor, &mut spec).await?;
     let id = daemon.cluster.create_config(spec).await?;
     stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
 }
 
-async fn update(daemon: Shared, Path(id): Path<String>, call: Call, Json(spec): Json<DataSpec>) -> Reply {
+async fn update(
+    daemon: Shared,
+    actor: Actor,
+    Pinned(id): Pinned,
+    call: Call,
+    Json(mut spec): Json<DataSpec>,
+) -> Reply {
+    if !actor.is_unlimited() {
+        let old = daemon.cluster.config(&id).await?.spec;
+        admission::data(&actor, Kind::Config, &mut spec, Some(&old))?;
+        admission::release::update(&actor, &spec, &old)?;
+    }
     daemon.cluster.update_config(&id, version(&call)?, spec).await?;
     stream::empty(StatusCode::OK)
 }
 
-async fn remove(daemon: Shared, Path(id): Path<String>) -> Reply {
+async fn remove(daemon: Shared, Pinned(id): Pinned) -> Reply {
     daemon.cluster.remove_config(&id).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }

@@ -10,13 +10,14 @@ mod view;
 
 use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Heard, Reply, stream};
+use crate::rights::{Actor, Pinned, admission};
 use axum::Router;
-use axum::extract::Path;
 use axum::routing::{delete, get, post, put};
 use gantry_api::config::{EndpointSettings, Invalid, RestartPolicy};
 use gantry_api::container::{ContainersPruned, CreateBody, CreateResponse, WarningsResponse};
 use gantry_engine::{CreateRequest, UpdateRequest};
 use gantry_model::container::{ReadOnlyDepth, Resources, StopTimeout};
+use gantry_rights::{Act, Kind, Verb};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -53,7 +54,7 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/containers/{id}/archive", put(archive::put).get(archive::get).head(archive::head))
 }
 
-async fn list(daemon: Shared, call: Call) -> Reply {
+async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let mut filters = call.query.filters()?;
     // Old clients send these as parameters of their own.
     for name in ["before", "since"] {
@@ -64,7 +65,9 @@ async fn list(daemon: Shared, call: Call) -> Reply {
     let limit =
         call.query.number::<i64>("limit")?.and_then(|limit| usize::try_from(limit).ok()).filter(|n| *n > 0);
     let all = call.query.flag("all") || limit.is_some();
-    let found = daemon.engine.containers.list_filtered(&filters.to_lists(), all, limit)?;
+    let mut found = daemon.engine.containers.list_filtered(&filters.to_lists(), all, None)?;
+    found.retain(|container| actor.sees(Kind::Container, &container.name, &container.spec.program.labels));
+    found.truncate(limit.unwrap_or(usize::MAX));
     let mut answer = Vec::with_capacity(found.len());
     for container in &found {
         let mut item = summary(&daemon, container);
@@ -81,7 +84,7 @@ async fn list(daemon: Shared, call: Call) -> Reply {
     stream::json(&answer)
 }
 
-async fn inspect(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+async fn inspect(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let container = daemon.engine.containers.get(&id)?;
     let mut answer = view::inspect(&container);
     mesh::add_to_inspection(&daemon, &container, &mut answer);
@@ -92,7 +95,12 @@ async fn inspect(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
     stream::json(&answer)
 }
 
-async fn create(daemon: Shared, call: Call, Heard(mut body, ignored): Heard<CreateBody>) -> Reply {
+async fn create(
+    daemon: Shared,
+    actor: Actor,
+    call: Call,
+    Heard(mut body, ignored): Heard<CreateBody>,
+) -> Reply {
     if body.config == Default::default() {
         return Err(ApiError::bad_request("config cannot be empty in order to create a container"));
     }
@@ -115,7 +123,7 @@ async fn create(daemon: Shared, call: Call, Heard(mut body, ignored): Heard<Crea
         networks: endpoints.map(read).collect::<Result<_, Invalid>>()?,
         files: Vec::new(),
     };
-    let created = daemon.engine.containers.create(request).await?;
+    let created = admission::container::create(&daemon, &actor, request).await?;
     let warnings = created.warnings.into_iter().chain(warnings).collect();
     let answer = CreateResponse { id: created.id.to_string(), warnings };
     stream::with_status(StatusCode::CREATED, &answer)
@@ -132,11 +140,15 @@ fn for_older_clients(call: &Call, body: &mut CreateBody) -> Result<(), ApiError>
     Ok(())
 }
 
-async fn rename(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+async fn rename(daemon: Shared, actor: Actor, Pinned(id): Pinned, call: Call) -> Reply {
     let name = call
         .query
         .text("name")
         .ok_or_else(|| ApiError::bad_request("Neither old nor new names may be empty"))?;
+    if !actor.is_unlimited() {
+        let labels = &daemon.engine.containers.get(&id)?.spec.program.labels;
+        actor.demand(&Act::new(Verb::Update, Kind::Container, name.trim_start_matches('/'), labels))?;
+    }
     daemon.engine.containers.rename(&id, name).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
@@ -158,13 +170,17 @@ gantry_model::beside!(UpdateBody: resources);
 
 async fn update(
     daemon: Shared,
-    Path(id): Path<String>,
+    actor: Actor,
+    Pinned(id): Pinned,
     call: Call,
     Heard(mut body, ignored): Heard<UpdateBody>,
 ) -> Reply {
     if !call.since(40) {
         // At that version, an update could not change this limit.
         body.resources.pids_limit = None;
+    }
+    if admission::host::has_priority(&body.resources) {
+        actor.demand(&Act::named(Verb::Use, Kind::Privileged, "priority"))?;
     }
     let policy = body.restart_policy.filter(|policy| !policy.name.is_empty());
     let restart = policy.as_ref().map(gantry_api::config::restart_policy).transpose()?;
@@ -175,9 +191,15 @@ async fn update(
     stream::json(&WarningsResponse { warnings })
 }
 
-async fn prune(daemon: Shared, call: Call) -> Reply {
+async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&["until", "label", "label!"])?;
-    let pruned = daemon.engine.containers.prune(&filters.to_lists()).await?;
+    let pruned = daemon
+        .engine
+        .containers
+        .prune_among(&filters.to_lists(), |name, labels| {
+            actor.may(&Act::new(Verb::Delete, Kind::Container, name, labels))
+        })
+        .await?;
     let containers_deleted = (!pruned.removed.is_empty()).then_some(pruned.removed);
     stream::json(&ContainersPruned { containers_deleted, space_reclaimed: pruned.space_reclaimed })
 }

@@ -4,6 +4,7 @@ use super::containers::lifecycle_size;
 use crate::daemon::{Daemon, Shared};
 use crate::http::websocket::{Handshake, Payload};
 use crate::http::{ApiError, Call, Hijack, InputEnd, Json, Reply, stream};
+use crate::rights::{Actor, Pinned};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{FromRequest, Path, Request};
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use gantry_api::container::IdResponse;
 use gantry_api::exec::{ExecCreateBody, ExecInspect, ExecProcess, ExecStartBody};
 use gantry_engine::{ExecSpec, ExecStart, ExecView};
+use gantry_rights::{Act, Kind, Verb};
 use http::{HeaderMap, StatusCode};
 use rustix::process::{Pid, Signal, kill_process};
 use std::sync::Arc;
@@ -26,9 +28,12 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/gantry/exec/{id}/terminal", get(terminal))
 }
 
-async fn create(daemon: Shared, Path(id): Path<String>, Json(body): Json<ExecCreateBody>) -> Reply {
+async fn create(daemon: Shared, actor: Actor, Pinned(id): Pinned, Json(body): Json<ExecCreateBody>) -> Reply {
     if body.cmd.is_empty() {
         return Err(ApiError::bad_request("No exec command specified"));
+    }
+    if body.privileged {
+        actor.demand(&Act::named(Verb::Use, Kind::Privileged, "mode"))?;
     }
     let spec = ExecSpec {
         cmd: body.cmd,

@@ -4,11 +4,13 @@ use crate::daemon::{Daemon, Shared};
 use crate::faults::control::{self, Namesake};
 use crate::faults::injections;
 use crate::http::{ApiError, Call, Json, Reply, stream};
+use crate::rights::Actor;
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use gantry_model::fault::{FaultSpec, Orders};
 use gantry_model::id::ConfigId;
+use gantry_rights::{Act, Kind, Verb};
 use http::StatusCode;
 use jiff::SignedDuration;
 use serde_json::json;
@@ -32,13 +34,14 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/gantry/injections/records/{id}", get(record).delete(forget))
 }
 
-async fn list(daemon: Shared, call: Call) -> Reply {
+async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     let all = control::all(&daemon).await?.into_iter().map(|fault| fault.shown(daemon.cluster.now()));
     let wanted = all.filter(|fault| {
         filters.part("name", &fault.spec.name)
             && filters.exact("state", fault.state.as_str())
             && filters.labels(&fault.spec.labels)
+            && actor.may(&Act::on_all(Verb::Read, Kind::Fault))
     });
     stream::json(&wanted.collect::<Vec<_>>())
 }

@@ -3,6 +3,8 @@
 use crate::daemon::{Daemon, Shared};
 use crate::front::acme::certificates;
 use crate::http::{Reply, stream};
+use crate::rights::Actor;
+use crate::rights::subject::sees_service;
 use axum::Router;
 use axum::routing::get;
 use gantry_model::front::FrontService;
@@ -42,7 +44,7 @@ fn why_no_task(state: &State, service: &FrontService) -> Option<String> {
     Some(format!("no task runs: {}", last.status.err))
 }
 
-async fn list(daemon: Shared) -> Reply {
+async fn list(daemon: Shared, actor: Actor) -> Reply {
     let state = daemon.cluster.state().await?;
     let services = front_services(&state);
     let named = Named::of(services.iter().map(|service| &**service));
@@ -53,7 +55,10 @@ async fn list(daemon: Shared) -> Reply {
         of_host.map(|certificate| certificate.until).max()
     };
     let mut rows = Vec::new();
-    for service in &services {
+    for service in services
+        .iter()
+        .filter(|front| state.service(&front.id).is_some_and(|it| sees_service(&actor, &it.spec)))
+    {
         for route in labels::read(service, &named).routes {
             let hosts = route.rule.hosts().unwrap_or_default();
             let no_certificate = refused.iter().find(|(host, _)| hosts.contains(&host.as_str()));

@@ -5,7 +5,7 @@
 //! path.
 
 mod artifact;
-mod filter;
+pub(super) mod filter;
 mod manifests;
 mod search;
 pub(super) mod transfer;
@@ -13,6 +13,8 @@ mod verify;
 
 use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Reply, stream};
+use crate::rights::Actor;
+use crate::rights::admission::image as admission;
 use crate::routes::containers::STORAGE_DRIVER;
 use axum::Router;
 use axum::extract::{Path, Request};
@@ -26,6 +28,7 @@ use gantry_engine::Event;
 use gantry_images::{ContainerUse, Image, PruneOptions, Removed, Store};
 use gantry_model::digest::ImageId;
 use gantry_model::reference::Reference;
+use gantry_rights::{Kind, Verb};
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,15 +51,25 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
 }
 
 /// Dispatches requests for one image by method and the last part of the path.
-async fn by_name(daemon: Shared, Path(rest): Path<String>, call: Call, request: Request) -> Reply {
+async fn by_name(
+    daemon: Shared,
+    actor: Actor,
+    Path(rest): Path<String>,
+    call: Call,
+    request: Request,
+) -> Reply {
     let (name, verb) = rest.rsplit_once('/').unwrap_or((&rest, ""));
+    let admitted = |verb: Verb, name: &str| {
+        actor.visit.is_about(verb.as_str(), Kind::Image.as_str(), name);
+        admission::demand(&daemon, &actor, verb, name)
+    };
     match (request.method(), verb) {
-        (&Method::GET, "json") => inspect(&daemon, name, &call).await,
-        (&Method::GET, "history") => history(&daemon, name, &call).await,
-        (&Method::GET, "get") => transfer::save(&daemon, vec![name.to_owned()], &call).await,
-        (&Method::POST, "push") => transfer::push(&daemon, name, &call).await,
-        (&Method::POST, "tag") => tag(&daemon, name, &call).await,
-        (&Method::DELETE, _) => remove(&daemon, &rest, &call).await,
+        (&Method::GET, "json") => inspect(&daemon, &admitted(Verb::Read, name)?, &call).await,
+        (&Method::GET, "history") => history(&daemon, &admitted(Verb::Read, name)?, &call).await,
+        (&Method::GET, "get") => transfer::save(&daemon, &actor, vec![name.to_owned()], &call).await,
+        (&Method::POST, "push") => transfer::push(&daemon, &actor, name, &call).await,
+        (&Method::POST, "tag") => tag(&daemon, &actor, name, &call).await,
+        (&Method::DELETE, _) => remove(&daemon, &admitted(Verb::Delete, &rest)?, &call).await,
         _ => Err(ApiError::not_found("page not found")),
     }
 }
@@ -73,7 +86,7 @@ async fn blocking<T: Send + 'static>(
     }
 }
 
-async fn list(daemon: Shared, call: Call) -> Reply {
+async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let mut filters = call.query.filters()?;
     // Old clients send this parameter.
     if let Some(pattern) = call.query.text("filter") {
@@ -82,6 +95,9 @@ async fn list(daemon: Shared, call: Call) -> Reply {
     let all = call.query.flag("all");
     let images = Arc::clone(&daemon.images);
     let mut found = blocking(&daemon, move |_| Ok(filter::select(&images, &filters))).await??;
+    found.retain(|image| {
+        admission::may(&actor, Verb::Read, &image.id.to_string(), &image.repo_tags, &image.labels)
+    });
     let parents: Vec<ImageId> = found.iter().filter_map(|image| image.parent).collect();
     // Intermediate images are listed only on request.
     found.retain(|image| all || !image.repo_tags.is_empty() || !parents.contains(&image.id));
@@ -221,9 +237,9 @@ async fn history(daemon: &Daemon, name: &str, call: &Call) -> Reply {
     stream::json(&answer)
 }
 
-async fn tag(daemon: &Daemon, name: &str, call: &Call) -> Reply {
+async fn tag(daemon: &Daemon, actor: &Actor, name: &str, call: &Call) -> Reply {
     let target = target(call.query.required("repo")?, call.query.text("tag"))?;
-    let (name, named) = (name.to_owned(), target.familiar());
+    let (name, named) = (admission::tag(daemon, actor, name, &target)?, target.familiar());
     let id = blocking(daemon, move |images| images.tag(&name, &target)).await?;
     publish(daemon, "tag", &id.to_string(), &named);
     stream::empty(StatusCode::CREATED)
@@ -282,7 +298,7 @@ fn deleted(removed: Removed) -> ImageDeleted {
     }
 }
 
-async fn prune(daemon: Shared, call: Call) -> Reply {
+async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&["dangling", "label", "label!", "until"])?;
     let dangling_only = filters.flag("dangling")?.unwrap_or(true);
     let until = parse_bound(filters.one("until").unwrap_or(""), Timestamp::now())?;
@@ -291,8 +307,12 @@ async fn prune(daemon: Shared, call: Call) -> Reply {
     let state = daemon.cluster.known_state().unwrap_or_default();
     let pruned = blocking(&daemon, move |images| {
         let of_jobs = images_of_jobs(images, &state);
-        let fits =
-            |image: &Image| filters.labels(&filter::labels(&image.config)) && !of_jobs.contains(&image.id);
+        let fits = |image: &Image| {
+            let labels = filter::labels(&image.config);
+            filters.labels(&labels)
+                && !of_jobs.contains(&image.id)
+                && admission::may_remove(&actor, image, &labels)
+        };
         let old = |image: &Image| until.is_none_or(|until| image.created().is_some_and(|made| made < until));
         let wanted = |image: &Image| !dangling_only && fits(image) && old(image);
         let untagged = untag_spare(images, &engine, &wanted)?;

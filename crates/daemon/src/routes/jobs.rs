@@ -3,6 +3,8 @@
 use super::tasks::log_stream;
 use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Reply, stream};
+use crate::rights::subject::sees_service;
+use crate::rights::{Actor, Pinned};
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
@@ -44,7 +46,7 @@ pub(super) fn refused(error: Invalid) -> ApiError {
     gantry_cluster::Error::from(error).into()
 }
 
-async fn list(daemon: Shared, call: Call) -> Reply {
+async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     if daemon.is_outside_clusters() {
         return stream::json(&Vec::<Job>::new());
@@ -56,6 +58,7 @@ async fn list(daemon: Shared, call: Call) -> Reply {
             filters.prefix("id", service.id.as_str())
                 && filters.prefix("name", &service.spec.name)
                 && filters.labels(&service.spec.labels)
+                && sees_service(&actor, &service.spec)
         });
         let jobs = services.filter_map(|service| job::summary(&state, service, now)).filter(|job| {
             let trouble = job.trouble.as_ref().map_or("none", |trouble| trouble.kind.as_str());
@@ -66,14 +69,14 @@ async fn list(daemon: Shared, call: Call) -> Reply {
     listed.await.map_err(|error| ApiError::internal(format!("list the jobs: {error}")))?
 }
 
-async fn inspect(daemon: Shared, Path(id): Path<String>) -> Reply {
+async fn inspect(daemon: Shared, Pinned(id): Pinned) -> Reply {
     let state = daemon.cluster.state().await?;
     let (service, _) = find::job(&state, &id).map_err(refused)?;
     let spec = Some(daemon.cluster.service(service.id.as_str()).await?.spec);
     stream::json(&job::summary(&state, &service, daemon.cluster.now()).map(|job| Job { spec, ..job }))
 }
 
-async fn remove(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+async fn remove(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let state = daemon.cluster.state().await?;
     let (service, _) = find::job(&state, &id).map_err(refused)?;
     let name = &service.spec.name;
@@ -87,7 +90,12 @@ async fn remove(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-async fn act(daemon: Shared, Path((id, action)): Path<(String, String)>, call: Call) -> Reply {
+async fn act(
+    daemon: Shared,
+    Pinned(id): Pinned,
+    Path((_, action)): Path<(String, String)>,
+    call: Call,
+) -> Reply {
     let run = call.query.number("run")?;
     let action = match action.as_str() {
         "run" if call.query.strict_flag("failed")? => JobAction::RunFailed(run),
@@ -107,7 +115,7 @@ fn shown<'r>(state: &State, runs: impl Iterator<Item = &'r Arc<Run>>) -> Reply {
     stream::json(&runs.map(|run| job::shown(state, run)).collect::<Vec<Run>>())
 }
 
-async fn next(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+async fn next(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let (service, spec) = find::job(&*daemon.cluster.state().await?, &id).map_err(refused)?;
     let now = daemon.cluster.now();
     let origin = service.created_at.map_or(now, |created| created.timestamp());
@@ -141,7 +149,7 @@ fn upcoming(times: &Timetable, call: &Call, now: Timestamp) -> Reply {
     )
 }
 
-async fn history(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+async fn history(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&["state", "cause"])?;
     if let Some(error) = filters.values("state").find_map(|word| word.parse::<RunState>().err()) {
         return Err(ApiError::bad_request(error.to_string()));
@@ -156,7 +164,7 @@ async fn history(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
 }
 
 /// Finds a run by its job, and its number or `last`.
-fn find_run(state: &State, (id, run): &(String, String)) -> Result<(Arc<Service>, Arc<Run>), ApiError> {
+fn find_run(state: &State, id: &str, run: &str) -> Result<(Arc<Service>, Arc<Run>), ApiError> {
     let number = (run != "last").then(|| run.parse()).transpose();
     let number = number
         .map_err(|_| ApiError::bad_request(format!("invalid run {run:?}: expected a number or \"last\"")))?;
@@ -165,19 +173,31 @@ fn find_run(state: &State, (id, run): &(String, String)) -> Result<(Arc<Service>
     Ok((service, run))
 }
 
-async fn inspect_run(daemon: Shared, Path(path): Path<(String, String)>) -> Reply {
+async fn inspect_run(daemon: Shared, Pinned(id): Pinned, Path((_, run)): Path<(String, String)>) -> Reply {
     let state = daemon.cluster.state().await?;
-    stream::json(&job::shown(&state, &find_run(&state, &path)?.1))
+    stream::json(&job::shown(&state, &find_run(&state, &id, &run)?.1))
 }
 
-async fn graph(daemon: Shared, Path(path): Path<(String, String)>) -> Reply {
+async fn graph(
+    daemon: Shared,
+    actor: Actor,
+    Pinned(id): Pinned,
+    Path((_, run)): Path<(String, String)>,
+) -> Reply {
     let state = daemon.cluster.state().await?;
-    let (service, run) = find_run(&state, &path)?;
-    shown(&state, job::related(&state, &service, &run).iter())
+    let (service, run) = find_run(&state, &id, &run)?;
+    let is_seen =
+        |run: &&Arc<Run>| state.service(&run.job_id).is_none_or(|job| sees_service(&actor, &job.spec));
+    shown(&state, job::related(&state, &service, &run).iter().filter(is_seen))
 }
 
-async fn logs(daemon: Shared, Path(path): Path<(String, String)>, call: Call) -> Reply {
-    let (_, run) = find_run(&*daemon.cluster.state().await?, &path)?;
+async fn logs(
+    daemon: Shared,
+    Pinned(id): Pinned,
+    Path((_, run)): Path<(String, String)>,
+    call: Call,
+) -> Reply {
+    let (_, run) = find_run(&*daemon.cluster.state().await?, &id, &run)?;
     let shards: Vec<String> = call.query.all("shard").map(str::to_owned).collect();
     let is_unknown =
         |name: &&String| !run.shards.is_empty() && run.shards.iter().all(|shard| shard.name != **name);

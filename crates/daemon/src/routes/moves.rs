@@ -3,6 +3,7 @@
 
 use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Reply, body, stream};
+use crate::rights::Pinned;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Path;
@@ -26,7 +27,7 @@ fn timeout(call: &Call, most: Duration) -> Result<Duration, ApiError> {
     time.ok_or_else(|| ApiError::bad_request(format!("timeout {text:?} is no duration up to {most:?}")))
 }
 
-async fn move_task(daemon: Shared, Path(task): Path<String>, call: Call) -> Reply {
+async fn move_task(daemon: Shared, Pinned(task): Pinned, call: Call) -> Reply {
     let (node, timeout) = (call.query.required("node")?.to_owned(), timeout(&call, LONGEST_PAUSE)?);
     // It goes on if the client is gone.
     let moved = tokio::spawn(async move { crate::moving::carry_out(&daemon, &task, &node, timeout).await });

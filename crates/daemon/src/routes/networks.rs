@@ -3,8 +3,10 @@
 use crate::daemon::{Daemon, Shared};
 use crate::executor::LABEL_TASK_ID;
 use crate::http::{ApiError, Call, Heard, Json, Reply, stream};
+use crate::rights::admission::host::Host;
+use crate::rights::subject::Thing;
+use crate::rights::{Actor, Pinned, admission};
 use axum::Router;
-use axum::extract::Path;
 use axum::routing::{get, post};
 use gantry_api::container::ConnectBody;
 use gantry_api::filters::Filters;
@@ -12,12 +14,13 @@ use gantry_api::network::{
     EndpointResource, NetworkCreateBody, NetworkCreateResponse, NetworkInspect, NetworksPruned,
 };
 use gantry_api::time::parse_bound;
-use gantry_engine::Event;
+use gantry_engine::{ContainerView, Event};
 use gantry_linux::netlink::link::Mac;
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::overlay::IpFamily;
 use gantry_model::pattern::name_matches;
 use gantry_network::{ErrorKind, Networks};
+use gantry_rights::{Labels, Verb};
 use http::StatusCode;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
@@ -37,7 +40,7 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
 /// The filters for lists of networks.
 const FILTERS: [&str; 7] = ["dangling", "driver", "id", "label", "name", "scope", "type"];
 
-async fn list(daemon: Shared, call: Call) -> Reply {
+async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     let dangling = filters.flag("dangling")?;
     if let Some(kind) = filters.one("type")
@@ -46,7 +49,7 @@ async fn list(daemon: Shared, call: Call) -> Reply {
         return Err(ApiError::bad_request(format!("invalid filter: 'type'='{kind}'")));
     }
     let mut found: Vec<Network> = all(&daemon).await;
-    found.retain(|network| matches(&filters, network));
+    found.retain(|network| matches(&filters, network) && admission::network::is_seen(&actor, &network.spec));
     if let Some(wanted) = dangling {
         let unused = |network: &Network| !predefined(network) && !used(&daemon, network);
         found.retain(|network| unused(network) == wanted);
@@ -68,7 +71,7 @@ async fn all(daemon: &Daemon) -> Vec<Network> {
 }
 
 fn predefined(network: &Network) -> bool {
-    matches!(network.spec.name.as_str(), "bridge" | "host" | "none")
+    admission::network::is_predefined(&network.spec.name)
 }
 
 /// Whether a container is in the network, or is configured for it.
@@ -119,10 +122,15 @@ fn view(daemon: &Daemon, network: &Network, members: Members) -> NetworkInspect 
     view
 }
 
-async fn inspect(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+async fn inspect(daemon: Shared, actor: Actor, Pinned(id): Pinned, call: Call) -> Reply {
     let verbose = call.query.strict_flag("verbose")?;
     let network = find(&daemon, &id, call.query.text("scope")).await?;
     let mut answer = view(&daemon, &network, Members::With);
+    if !actor.is_unlimited() {
+        // Other teams are in the predefined networks, too.
+        let is_seen = |view: ContainerView| actor.may(&Thing::container(&view).act(Verb::Read));
+        answer.containers.retain(|id, _| daemon.engine.containers.get(id).is_ok_and(is_seen));
+    }
     if answer.scope == "swarm" {
         (answer.peers, answer.services) = daemon.overlay_details(&network.id, verbose).await;
     }
@@ -143,7 +151,7 @@ fn of_every_node(daemon: &Daemon, reference: &str) -> Result<Option<Network>, Ap
 
 /// Finds a network by id, name, or unique prefix of the id. Looks in the cluster if this node has no such
 /// network.
-async fn find(daemon: &Daemon, reference: &str, scope: Option<&str>) -> Result<Network, ApiError> {
+pub(crate) async fn find(daemon: &Daemon, reference: &str, scope: Option<&str>) -> Result<Network, ApiError> {
     if scope == Some("swarm")
         && let Some(network) = of_every_node(daemon, reference)?
     {
@@ -168,8 +176,9 @@ async fn find(daemon: &Daemon, reference: &str, scope: Option<&str>) -> Result<N
     }
 }
 
-async fn create(daemon: Shared, Heard(body, ignored): Heard<NetworkCreateBody>) -> Reply {
+async fn create(daemon: Shared, actor: Actor, Heard(body, ignored): Heard<NetworkCreateBody>) -> Reply {
     let mut spec = body.spec;
+    admission::network::create(&daemon, &actor, &mut spec)?;
     add_default_options(&mut spec, &daemon.settings.defaults.networks);
     if spec.name.is_empty() {
         return Err(ApiError::bad_request("network name is missing"));
@@ -207,7 +216,7 @@ fn add_default_options(spec: &mut NetworkSpec, defaults: &BTreeMap<String, BTree
     }
 }
 
-async fn remove(daemon: Shared, Path(id): Path<String>) -> Reply {
+async fn remove(daemon: Shared, Pinned(id): Pinned) -> Reply {
     let network = find(&daemon, &id, None).await?;
     if network.spec.scope == "swarm" {
         // As with Docker, containers of services that were told to stop do not keep a network in use, because
@@ -237,8 +246,12 @@ async fn remove(daemon: Shared, Path(id): Path<String>) -> Reply {
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-async fn connect(daemon: Shared, Path(id): Path<String>, Json(body): Json<ConnectBody>) -> Reply {
+async fn connect(daemon: Shared, actor: Actor, Pinned(id): Pinned, Json(body): Json<ConnectBody>) -> Reply {
     let network = network_name(&daemon, &id).await?;
+    let container = changed(&daemon, &actor, body.container)?;
+    let host = Host { daemon: &daemon, actor: &actor, labels: &Labels::new() };
+    let network =
+        if actor.is_unlimited() { network } else { admission::network::join(host, &network).await? };
     let mut settings = body.endpoint_config.unwrap_or_default();
     // Clients send back the data of an inspection. A MAC address that was derived from the IP address is not
     // a request for that address.
@@ -247,14 +260,32 @@ async fn connect(daemon: Shared, Path(id): Path<String>, Json(body): Json<Connec
         settings.mac_address.clear();
     }
     let wanted = gantry_api::config::endpoint(settings)?;
-    daemon.engine.containers.connect(&network, &body.container, wanted).await?;
+    daemon.engine.containers.connect(&network, &container, wanted).await?;
     stream::empty(StatusCode::OK)
 }
 
-async fn disconnect(daemon: Shared, Path(id): Path<String>, Json(body): Json<ConnectBody>) -> Reply {
+async fn disconnect(
+    daemon: Shared,
+    actor: Actor,
+    Pinned(id): Pinned,
+    Json(body): Json<ConnectBody>,
+) -> Reply {
     let network = network_name(&daemon, &id).await?;
-    daemon.engine.containers.disconnect(&network, &body.container, body.force).await?;
+    daemon
+        .engine
+        .containers
+        .disconnect(&network, &changed(&daemon, &actor, body.container)?, body.force)
+        .await?;
     stream::empty(StatusCode::OK)
+}
+
+/// Demands the right to change the networks of a container, and returns what leads to it.
+fn changed(daemon: &Daemon, actor: &Actor, container: String) -> Result<String, ApiError> {
+    if actor.is_unlimited() {
+        return Ok(container);
+    }
+    let thing = Thing::container(&daemon.engine.containers.get(&container)?);
+    actor.demand(&thing.act(Verb::Update)).map(|()| thing.id)
 }
 
 /// The name under which the engine stores a container's endpoint in the network.
@@ -262,14 +293,16 @@ async fn network_name(daemon: &Daemon, reference: &str) -> Result<String, ApiErr
     Ok(find(daemon, reference, None).await?.spec.name)
 }
 
-async fn prune(daemon: Shared, call: Call) -> Reply {
+async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&["until", "label", "label!"])?;
     let until = parse_bound(filters.one("until").unwrap_or(""), Timestamp::now())?;
     let mut deleted = Vec::new();
     for network in daemon.networks.list() {
         let made: Option<Timestamp> = network.created.parse().ok();
         let old = until.is_none_or(|until| made.is_some_and(|made| made < until));
-        let local = network.spec.scope != "swarm" && !predefined(&network);
+        let local = network.spec.scope != "swarm"
+            && !predefined(&network)
+            && actor.may(&Thing::network(&network).act(Verb::Delete));
         if !local || !old || !filters.labels(&network.spec.labels) || used(&daemon, &network) {
             continue;
         }

@@ -3,12 +3,15 @@
 use super::swarm::version;
 use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Hijack, Json, Reply, stream};
+use crate::rights::subject::sees_task;
+use crate::rights::{Actor, introduction};
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use gantry_api::filters::Filters;
 use gantry_model::node::{Availability, Node, NodeSpec};
 use gantry_model::task::Task;
+use gantry_rights::{Act, Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
 use std::sync::Arc;
@@ -63,14 +66,16 @@ fn shown(mut node: Node) -> Node {
     node
 }
 
-async fn inspect(daemon: Shared, Path(id): Path<String>) -> Reply {
+async fn inspect(daemon: Shared, actor: Actor, Path(id): Path<String>) -> Reply {
     let node = shown(daemon.cluster.node(&id).await?);
     if node.description.resources.generic_resources.is_empty() {
         return stream::json(&node);
     }
-    let tasks = daemon.cluster.tasks().await?;
-    let holds = |task: &&Task| task.node_id == node.id && !task.status.state.is_terminal();
-    let holders = tasks.iter().filter(holds).flat_map(|task| {
+    let state = daemon.cluster.state().await?;
+    let holds = |task: &&Arc<Task>| {
+        task.node_id == node.id && !task.status.state.is_terminal() && sees_task(&actor, &state, task)
+    };
+    let holders = state.tasks().sorted().into_iter().filter(holds).flat_map(|task| {
         task.assigned_generic_resources.iter().map(|one| {
             json!({"Kind": one.kind(), "Value": one.value(), "TaskID": task.id, "Task": task.container_name()})
         })
@@ -80,7 +85,31 @@ async fn inspect(daemon: Shared, Path(id): Path<String>) -> Reply {
     stream::json(&shown)
 }
 
-async fn update(daemon: Shared, Path(id): Path<String>, call: Call, Json(spec): Json<NodeSpec>) -> Reply {
+async fn update(
+    daemon: Shared,
+    actor: Actor,
+    Path(id): Path<String>,
+    call: Call,
+    Json(spec): Json<NodeSpec>,
+) -> Reply {
+    actor.visit.is_about(Verb::Update.as_str(), Kind::Node.as_str(), &id);
+    if !actor.is_unlimited() {
+        let old = daemon.cluster.node(&id).await?;
+        let is_operated = NodeSpec { availability: old.spec.availability, ..spec.clone() } == old.spec;
+        let update = Act::on_all(Verb::Update, Kind::Node);
+        actor.demand(&if is_operated && !actor.may(&update) {
+            Act { verb: Verb::Operate, ..update }
+        } else {
+            update
+        })?;
+        // A manager has all secrets.
+        if spec.role != old.spec.role {
+            actor.demand(&Act::on_all(Verb::Update, Kind::Swarm))?;
+        }
+        if old.version != version(&call)? {
+            return Err(gantry_cluster::Error::out_of_sequence().into());
+        }
+    }
     let drained = spec.availability == Availability::Drain;
     daemon.cluster.update_node(&id, version(&call)?, spec).await?;
     tracing::debug!(node = id, drained, "node was updated");
@@ -88,8 +117,9 @@ async fn update(daemon: Shared, Path(id): Path<String>, call: Call, Json(spec): 
 }
 
 /// `POST /gantry/nodes/NODE/connect`: the connection becomes one to that node's API.
-async fn connect(daemon: Shared, Path(id): Path<String>, hijack: Hijack) -> Reply {
+async fn connect(daemon: Shared, actor: Actor, Path(id): Path<String>, hijack: Hijack) -> Reply {
     let mut node = daemon.cluster.connect(&id).await?;
+    introduction::introduce(&daemon, &actor, &mut node).await?;
     hijack.upgrade("tcp", async move |mut client| {
         // Either side may go at any time.
         drop(tokio::io::copy_bidirectional(&mut client, &mut node).await);

@@ -1,13 +1,16 @@
 //! `gantry panel`'s way in.
 //!
-//! `POST /gantry/panel/link`: a link for one log-in. `POST /gantry/panel/connect`: the connection becomes one to the panel.
+//! `POST /gantry/panel/link`: a link for one log-in as the client. `POST /gantry/panel/connect`: the connection becomes one to the panel.
 //! `POST /gantry/panel/end`: ends a session that another manager has ended.
 
 use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Hijack, Reply, stream};
 use crate::panel::{self, Way};
-use axum::Router;
+use crate::rights::Actor;
+use crate::server::peer::Client;
 use axum::routing::post;
+use axum::{Extension, Router};
+use gantry_rights::Identity;
 use http::StatusCode;
 use std::sync::Arc;
 
@@ -19,13 +22,18 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/gantry/panel/end", post(end))
 }
 
-async fn link(daemon: Shared) -> Reply {
-    stream::json(&serde_json::json!({ "Token": daemon.panel.link()? }))
+async fn link(daemon: Shared, actor: Actor, Extension(client): Extension<Client>) -> Reply {
+    actor.visit.is_about("link", "panel", "");
+    stream::json(&serde_json::json!({ "Token": daemon.panel.link(&actor, &client)? }))
 }
 
-async fn connect(axum::extract::State(daemon): Shared, hijack: Hijack) -> Reply {
-    hijack
-        .upgrade("tcp", async move |client| panel::serve(panel::router(daemon, Way::Loopback), client).await)
+/// The connection has no rights: each request on it needs a session. Its guesses count as the client's.
+async fn connect(axum::extract::State(daemon): Shared, actor: Actor, hijack: Hijack) -> Reply {
+    if matches!(actor.identity, Identity::Socket(_)) {
+        return Err(panel::closed_to_sockets());
+    }
+    let router = panel::router(daemon, Way::Loopback).layer(Extension(actor.visit.source));
+    hijack.upgrade("tcp", async move |client| panel::serve(router, client).await)
 }
 
 async fn end(daemon: Shared, call: Call) -> Reply {

@@ -4,6 +4,7 @@ use super::images::transfer::{Lines, auth, parse};
 use crate::daemon::{Daemon, Shared};
 use crate::http::progress::{self, Reports};
 use crate::http::{ApiError, Call, Json, Reply, body, stream};
+use crate::rights::Actor;
 use axum::Router;
 use axum::extract::{FromRequest, Path, Request};
 use axum::routing::{any, get, post};
@@ -11,6 +12,7 @@ use gantry_api::progress::JsonMessage;
 use gantry_engine::PluginSource;
 use gantry_model::reference::Reference;
 use gantry_plugin::config::{Config, Privilege};
+use gantry_rights::{Act, Verb};
 use http::{Method, StatusCode};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,11 +31,21 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
 }
 
 /// Dispatches requests for one plug-in, whose name may have slashes.
-async fn by_name(daemon: Shared, Path(rest): Path<String>, call: Call, request: Request) -> Reply {
+async fn by_name(
+    daemon: Shared,
+    actor: Actor,
+    Path(rest): Path<String>,
+    call: Call,
+    request: Request,
+) -> Reply {
     let (name, verb) = rest.rsplit_once('/').unwrap_or((&rest, ""));
     let plugins = &daemon.engine.plugins;
     match (request.method(), verb) {
-        (&Method::GET, "json") => stream::json(&plugins.get(name)?),
+        (&Method::GET, "json") => {
+            let plugin = plugins.get(name)?;
+            actor.demand(&Act::on_all(Verb::Read, gantry_rights::Kind::Plugin))?;
+            stream::json(&plugin)
+        }
         (&Method::POST, "enable") => {
             let seconds = call.query.number::<u32>("timeout")?.filter(|seconds| *seconds > 0);
             plugins.enable(name, seconds.map_or(TIMEOUT, |it| Duration::from_secs(it.into()))).await?;

@@ -3,14 +3,16 @@
 use super::swarm::version;
 use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Json, Reply, stream};
+use crate::rights::subject::Thing;
+use crate::rights::{Actor, Pinned, admission};
 use axum::Router;
-use axum::extract::Path;
 use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use gantry_api::filters::Filters;
 use gantry_model::front::CERTIFICATE_LABEL;
 use gantry_model::secret::{DataSpec, Secret};
+use gantry_rights::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
 use std::sync::Arc;
@@ -27,10 +29,12 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
 /// The filters for lists of secrets.
 const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
 
-async fn list(daemon: Shared, call: Call) -> Reply {
+async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     let found = daemon.cluster.secrets().await?;
-    let wanted = found.iter().filter(|secret| matches(&filters, secret));
+    let wanted = found.iter().filter(|secret| {
+        matches(&filters, secret) && actor.may(&Thing::data(Kind::Secret, "", &secret.spec).act(Verb::Read))
+    });
     stream::json(&wanted.map(public).collect::<Vec<_>>())
 }
 
@@ -48,11 +52,12 @@ fn public(secret: &Secret) -> Secret {
     secret
 }
 
-async fn inspect(daemon: Shared, Path(id): Path<String>) -> Reply {
+async fn inspect(daemon: Shared, Pinned(id): Pinned) -> Reply {
     stream::json(&public(&daemon.cluster.secret(&id).await?))
 }
 
-async fn create(daemon: Shared, Json(spec): Json<DataSpec>) -> Reply {
+async fn create(daemon: Shared, actor: Actor, Json(mut spec): Json<DataSpec>) -> Reply {
+    admission::data(&actor, Kind::Secret, &mut spec, None)?;
     if spec.labels.contains_key(CERTIFICATE_LABEL) {
         let pem = STANDARD.decode(&spec.data).unwrap_or_default();
         gantry_router::check_certificate(&pem).map_err(|why| {
@@ -66,12 +71,21 @@ async fn create(daemon: Shared, Json(spec): Json<DataSpec>) -> Reply {
     stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
 }
 
-async fn update(daemon: Shared, Path(id): Path<String>, call: Call, Json(spec): Json<DataSpec>) -> Reply {
+async fn update(
+    daemon: Shared,
+    actor: Actor,
+    Pinned(id): Pinned,
+    call: Call,
+    Json(mut spec): Json<DataSpec>,
+) -> Reply {
+    if !actor.is_unlimited() {
+        admission::data(&actor, Kind::Secret, &mut spec, Some(&daemon.cluster.secret(&id).await?.spec))?;
+    }
     daemon.cluster.update_secret(&id, version(&call)?, spec).await?;
     stream::empty(StatusCode::OK)
 }
 
-async fn remove(daemon: Shared, Path(id): Path<String>) -> Reply {
+async fn remove(daemon: Shared, Pinned(id): Pinned) -> Reply {
     daemon.cluster.remove_secret(&id).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }

@@ -7,9 +7,10 @@ use super::swarm::version;
 use super::tasks::log_stream;
 use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Heard, Reply, stream};
+use crate::rights::subject::sees_service;
+use crate::rights::{Actor, Pinned, admission};
 use crate::telemetry::span;
 use axum::Router;
-use axum::extract::Path;
 use axum::routing::{get, post};
 use gantry_api::config::host_options;
 use gantry_api::filters::Filters;
@@ -20,6 +21,7 @@ use gantry_model::service::LogDriver;
 use gantry_model::service::{Service, ServiceSpec, TaskRestartPolicy, UpdateConfig};
 use gantry_model::{function, job, team};
 use gantry_planner::status::service_status;
+use gantry_rights::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
 use std::sync::Arc;
@@ -40,10 +42,10 @@ const NAME_ATTEMPTS: u32 = 200;
 /// The filters for lists of services.
 const FILTERS: [&str; 5] = ["id", "label", "mode", "name", "runtime"];
 
-async fn list(daemon: Shared, call: Call) -> Reply {
+async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&FILTERS)?;
     let mut found = daemon.cluster.services().await?;
-    found.retain(|service| matches(&filters, service));
+    found.retain(|service| matches(&filters, service) && sees_service(&actor, &service.spec));
     if call.query.strict_flag("status")? {
         let state = daemon.cluster.state().await?;
         for service in &mut found {
@@ -61,7 +63,7 @@ fn matches(filters: &Filters, service: &Service) -> bool {
         && filters.labels(&service.spec.labels)
 }
 
-async fn inspect(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+async fn inspect(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let mut service = daemon.cluster.service(&id).await?;
     if call.query.strict_flag("insertDefaults")? {
         insert_defaults(&mut service.spec);
@@ -99,7 +101,13 @@ pub(super) async fn prepare(daemon: &Daemon, call: &Call, spec: &mut ServiceSpec
     Ok(())
 }
 
-async fn create(daemon: Shared, call: Call, Heard(mut spec, mut ignored): Heard<ServiceSpec>) -> Reply {
+async fn create(
+    daemon: Shared,
+    actor: Actor,
+    call: Call,
+    Heard(mut spec, mut ignored): Heard<ServiceSpec>,
+) -> Reply {
+    admission::service::write(&daemon, &actor, &mut spec, None).await?;
     prepare(&daemon, &call, &mut spec).await?;
     ignored.extend(without_effect(&spec));
     ignored.extend(front_complaints(&daemon, &spec));
@@ -166,11 +174,10 @@ fn front_complaints(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
     unknown.chain(gantry_router::labels::complaints(&wanted, &others)).collect()
 }
 
-/// A name for a service whose client gave none.
-fn made_up_name(attempt: u32) -> Result<String, ApiError> {
+/// A name for a service or a socket whose client gave none.
+pub(super) fn made_up_name(attempt: u32) -> Result<String, ApiError> {
     let mut random = [0u8; 2];
-    getrandom::fill(&mut random)
-        .map_err(|error| ApiError::internal(format!("draw a name for the service: {error}")))?;
+    getrandom::fill(&mut random).map_err(|error| ApiError::internal(format!("draw a name: {error}")))?;
     Ok(gantry_model::names::pick(random, attempt))
 }
 
@@ -193,15 +200,37 @@ fn clean(spec: &mut ServiceSpec) {
 
 async fn update(
     daemon: Shared,
-    Path(id): Path<String>,
+    actor: Actor,
+    Pinned(mut id): Pinned,
     call: Call,
     Heard(mut spec, mut ignored): Heard<ServiceSpec>,
 ) -> Reply {
     clean(&mut spec);
     check_host(&daemon, &spec)?;
-    ports::settle(&daemon, &mut spec, Some(&id)).await?;
-    if !call.is_own_client {
-        foreign::complete(&mut spec, &daemon.cluster.service(&id).await?);
+    // This tries ports of the host. Who may not update gets no further than scaling.
+    if [Kind::Service, Kind::Job].into_iter().any(|kind| actor.rights.reach(Verb::Update, kind)) {
+        ports::settle(&daemon, &mut spec, Some(&id)).await?;
+    }
+    let rollback = match call.query.text("rollback") {
+        // Newer clients always say something.
+        None | Some("none") => Rollback::No,
+        Some("previous") => Rollback::Previous,
+        Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
+    };
+    if !call.is_own_client || !actor.policy.entries().is_empty() {
+        let old = daemon.cluster.service(&id).await?;
+        if !call.is_own_client {
+            foreign::complete(&mut spec, &old);
+        }
+        match rollback {
+            Rollback::No => admission::service::write(&daemon, &actor, &mut spec, Some(&old)).await?,
+            Rollback::Previous => admission::service::roll_back(&daemon, &actor, &old).await?,
+        }
+        // The decision is about this version of this service.
+        if !actor.is_unlimited() && !old.was_read_at(version(&call)?) {
+            return Err(gantry_cluster::Error::out_of_sequence().into());
+        }
+        id = old.id.to_string();
     }
     take_auth(&mut spec, &call);
     ignored.extend(without_effect(&spec));
@@ -212,12 +241,6 @@ async fn update(
         Some(other) => {
             return Err(ApiError::bad_request(format!("unsupported registryAuthFrom value: {other}")));
         }
-    };
-    let rollback = match call.query.text("rollback") {
-        // Newer clients always say something.
-        None | Some("none") => Rollback::No,
-        Some("previous") => Rollback::Previous,
-        Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
     };
     let cluster = daemon.cluster.on_behalf_of(span::present());
     let warnings = cluster.update_service(&id, version(&call)?, spec, from, rollback).await?;
@@ -232,12 +255,12 @@ async fn settled(daemon: Shared) -> Reply {
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-async fn remove(daemon: Shared, Path(id): Path<String>) -> Reply {
+async fn remove(daemon: Shared, Pinned(id): Pinned) -> Reply {
     daemon.cluster.remove_service(&id).await?;
     stream::empty(StatusCode::OK)
 }
 
-async fn logs(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+async fn logs(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let service = daemon.cluster.service(&id).await?;
     let tty = service.spec.task_template.container_spec.as_ref().is_some_and(|container| container.tty);
     let (options, shape) = log_stream(&call, tty)?;

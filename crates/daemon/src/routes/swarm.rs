@@ -2,6 +2,7 @@
 
 use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Json, Reply, stream};
+use crate::rights::Actor;
 use axum::Router;
 use axum::routing::{get, post};
 use gantry_cluster::{InitRequest, JoinRequest, Reach, Rotate, StoreSpec};
@@ -9,6 +10,7 @@ use gantry_model::node::Availability;
 use gantry_model::nullable;
 use gantry_model::service::Version;
 use gantry_model::swarm::{Cluster as ClusterObject, JoinTokens, SwarmSpec};
+use gantry_rights::{Act, Kind, Verb};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -120,8 +122,16 @@ pub(super) fn need_root(daemon: &Daemon, act: &str) -> Result<(), ApiError> {
     }
 }
 
-async fn init(daemon: Shared, Json(body): Json<InitBody>) -> Reply {
+async fn init(daemon: Shared, actor: Actor, Json(body): Json<InitBody>) -> Reply {
+    let act = Act::on_all(Verb::Update, Kind::Swarm);
+    // Gantry's client asks for that before each deployment. Whoever has limited rights is in a cluster.
+    if body.alone && !actor.may(&act) {
+        return Err(gantry_cluster::Error::already_in_swarm().into());
+    }
+    actor.demand(&act)?;
     if !body.alone {
+        actor.visit.is_about(act.verb.as_str(), act.kind.as_str(), "");
+        actor.record()?;
         need_root(&daemon, "make a swarm")?;
     }
     let request = InitRequest {

@@ -1,11 +1,13 @@
 //! The daemon itself: `/_ping`, `/version`, `/info`, `/events`, `/system/df`, `/auth`.
 
+mod events;
 mod info;
 mod usage;
 
 use crate::daemon::{Daemon, Shared};
 use crate::http::error::chain;
 use crate::http::{ApiError, Call, Json, Reply, stream};
+use crate::rights::Actor;
 use axum::Router;
 use axum::response::Response;
 use axum::routing::{get, post};
@@ -107,7 +109,7 @@ const COMMIT: &str = match option_env!("GANTRY_COMMIT") {
 /// Clients show this value as the compiler, although its key mentions Go.
 const COMPILER: &str = "rust (no Go)";
 
-async fn events(daemon: Shared, call: Call) -> Reply {
+async fn events(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let now = Timestamp::now();
     let since = parse_bound(call.query.get("since").unwrap_or(""), now)?;
     let until = parse_bound(call.query.get("until").unwrap_or(""), now)?;
@@ -121,9 +123,10 @@ async fn events(daemon: Shared, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&gantry_engine::events::FILTER_KEYS)?;
     let flow = daemon.engine.events(since, until, filters.to_lists())?;
     let listening = Listening::begin(&daemon.listeners);
+    let mut sight = events::Sight::new(Arc::clone(&daemon), actor);
     let lines = flow.filter_map(move |event| {
         let _alive = &listening;
-        std::future::ready(event.ok().map(|event| message(&event)))
+        std::future::ready(event.ok().filter(|event| sight.has(event)).map(|event| message(&event)))
     });
     Ok(stream::json_lines(lines))
 }

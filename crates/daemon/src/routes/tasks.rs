@@ -4,8 +4,9 @@ use super::containers::logs::{frame_or_raw, tail, timestamp};
 use crate::daemon::{Daemon, Shared};
 use crate::http::hijack::frame_of;
 use crate::http::{ApiError, Call, Reply, stream};
+use crate::rights::subject::sees_task;
+use crate::rights::{Actor, Pinned};
 use axum::Router;
-use axum::extract::Path;
 use axum::response::Response;
 use axum::routing::get;
 use bytes::{Bytes, BytesMut};
@@ -37,7 +38,7 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
 const FILTERS: [&str; 8] =
     ["desired-state", "id", "label", "name", "node", "runtime", "service", "_up-to-date"];
 
-async fn list(daemon: Shared, call: Call) -> Reply {
+async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let mut filters = call.query.filters()?.only(&FILTERS)?;
     let state = daemon.cluster.state().await?;
     // The filters may name services and nodes, but tasks contain only their ids.
@@ -75,6 +76,7 @@ async fn list(daemon: Shared, call: Call) -> Reply {
         has_container(task)
             && matches(&filters, task)
             && labelled(task)
+            && sees_task(&actor, &state, task)
             && desired.as_ref().is_none_or(|states| states.contains(&task.desired_state))
             && (!up_to_date || current(task))
     };
@@ -127,12 +129,12 @@ fn matches(filters: &Filters, task: &Task) -> bool {
         && filters.exact("runtime", task.spec.runtime.unwrap_or(TaskRuntime::Container).as_str())
 }
 
-async fn inspect(daemon: Shared, Path(id): Path<String>) -> Reply {
+async fn inspect(daemon: Shared, Pinned(id): Pinned) -> Reply {
     let task = daemon.cluster.task(&id).await?;
     stream::json(&shown(&task, &daemon.cluster.networks().await?)?)
 }
 
-async fn logs(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+async fn logs(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let task = daemon.cluster.task(&id).await?;
     let tty = task.spec.container_spec.as_ref().is_some_and(|container| container.tty);
     let (options, shape) = log_stream(&call, tty)?;

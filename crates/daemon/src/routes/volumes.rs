@@ -5,12 +5,15 @@
 
 use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Json, Reply, body, stream};
+use crate::rights::subject::Subject;
+use crate::rights::{Actor, admission};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumesPruned};
 use gantry_engine::{Occupied, VolumeRequest, VolumeView};
+use gantry_rights::{Act, Kind, Verb};
 use http::StatusCode;
 use std::sync::Arc;
 
@@ -26,23 +29,25 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/volumes/{*name}", get(inspect).delete(remove).put(update))
 }
 
-async fn list(daemon: Shared, call: Call) -> Reply {
+async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let filters = call.query.filters()?.only(&["dangling", "driver", "label", "name"])?;
-    let (found, warnings) = daemon.engine.volumes.list_all(&filters.to_lists()).await?;
+    let (mut found, warnings) = daemon.engine.volumes.list_all(&filters.to_lists()).await?;
+    found.retain(|volume| actor.sees(Kind::Volume, &volume.name, &volume.labels));
     let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
     stream::json(&VolumeList { volumes: found.iter().map(info).collect(), warnings })
 }
 
-async fn create(daemon: Shared, Json(body): Json<VolumeCreateBody>) -> Reply {
+async fn create(daemon: Shared, actor: Actor, Json(body): Json<VolumeCreateBody>) -> Reply {
     if body.cluster_volume_spec.is_some() {
         return Err(ApiError::not_implemented("cluster volumes are not supported"));
     }
-    let request = VolumeRequest {
+    let mut request = VolumeRequest {
         name: Some(body.name).filter(|name| !name.is_empty()),
         driver: body.driver,
         options: body.driver_opts,
         labels: body.labels,
     };
+    admission::volume::create(&daemon, &actor, &mut request)?;
     let made = daemon.engine.volumes.create(request).await?;
     stream::with_status(StatusCode::CREATED, &info(&made))
 }
@@ -61,13 +66,19 @@ async fn remove(daemon: Shared, Path(name): Path<String>, call: Call) -> Reply {
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-async fn prune(daemon: Shared, call: Call) -> Reply {
+async fn prune(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let mut filters = call.query.filters()?.only(&["all", "label", "label!"])?;
     // Before API 1.42, named volumes were removed too.
     if !call.since(42) && !filters.has("all") {
         filters.add("all", "true");
     }
-    let pruned = daemon.engine.volumes.prune(&filters.to_lists()).await?;
+    let pruned = daemon
+        .engine
+        .volumes
+        .prune_among(&filters.to_lists(), |name, labels| {
+            actor.may(&Act::new(Verb::Delete, Kind::Volume, name, labels))
+        })
+        .await?;
     // Of all prune requests, only this one answers with an empty list instead of null.
     stream::json(&VolumesPruned {
         volumes_deleted: Some(pruned.removed),
@@ -79,7 +90,9 @@ fn name(call: &Call) -> Result<&str, ApiError> {
     call.query.text("name").ok_or_else(|| ApiError::bad_request("the parameter name is missing"))
 }
 
-async fn backup(daemon: Shared, call: Call) -> Reply {
+async fn backup(daemon: Shared, actor: Actor, call: Call) -> Reply {
+    actor.visit.is_about(Verb::Use.as_str(), Kind::Volume.as_str(), name(&call)?);
+    actor.demand(&Subject::Volume.find(&daemon, name(&call)?, None, &actor).await?.act(Verb::Use))?;
     let backup = daemon.engine.volumes.backup(name(&call)?).await?;
     Ok(stream::chunks("application/zstd", tokio_util::io::ReaderStream::with_capacity(backup, 128 << 10)))
 }

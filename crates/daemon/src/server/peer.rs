@@ -1,6 +1,11 @@
-//! Finds out whether the client has read everything that was sent.
+//! The other end of a connection: who is there, and whether it has read everything that was sent.
 
+use crate::http::ApiError;
+use crate::rights::Source;
+use crate::rights::introduction::Introduction;
 use rustls::pki_types::CertificateDer;
+use std::net::IpAddr;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
@@ -13,40 +18,80 @@ const PATIENCE: Duration = Duration::from_millis(250);
 pub(crate) trait Peer {
     /// More than 0 as long as the client has not read everything; `None` if that is unknown.
     fn unread(&self) -> Option<usize>;
+
+    /// The connection's socket.
+    fn socket(&self) -> BorrowedFd<'_>;
 }
 
 /// The process at the other end of a connection, as the kernel knows it. Handlers find it among the request's extensions.
 #[derive(Debug, Clone, Copy)]
 pub struct Caller(pub i32);
 
-impl Caller {
-    /// The process that opened a connection.
-    pub fn of(stream: &UnixStream) -> Option<Self> {
-        stream.peer_cred().ok()?.pid().map(Self)
+/// A process that has opened a connection.
+#[derive(Debug, Clone, Copy)]
+pub struct Process {
+    /// Its user id.
+    pub uid: u32,
+    /// Its id, if the kernel says it.
+    pid: Option<i32>,
+}
+
+impl Process {
+    /// Asks the kernel.
+    pub fn of(stream: &UnixStream) -> Self {
+        stream
+            .peer_cred()
+            .map_or(Self { uid: u32::MAX, pid: None }, |peer| Self { uid: peer.uid(), pid: peer.pid() })
     }
 }
 
 /// Who is at the other end of a connection. Handlers find it among the request's extensions.
 #[derive(Debug, Clone)]
 pub enum Client {
-    /// A process of this machine, if the kernel says which.
-    Local(Option<Caller>),
-    /// Somebody with these certificates, the own one first.
-    Tls(Arc<[CertificateDer<'static>]>),
-    /// A client of a manager or of the panel, or the daemon itself.
+    /// A process of this machine.
+    Local(Process),
+    /// A process at the scoped socket of this name.
+    Scoped(Arc<str>, Process),
+    /// Somebody at an address, with these certificates, the own one first. There may be none.
+    Tls(Arc<[CertificateDer<'static>]>, IpAddr),
+    /// A client of a manager or of the panel.
+    Introduced(Arc<Introduction>),
+    /// A manager or the daemon itself; in a cluster without users also their clients.
     Cluster,
 }
 
 impl Client {
     /// The client that has shown its certificates in a handshake.
-    pub fn of_tls(stream: &TlsStream<TcpStream>) -> Self {
-        Self::Tls(stream.get_ref().1.peer_certificates().unwrap_or_default().into())
+    pub fn of_tls(stream: &TlsStream<TcpStream>, address: IpAddr) -> Self {
+        Self::Tls(stream.get_ref().1.peer_certificates().unwrap_or_default().into(), address)
+    }
+
+    /// Where it is.
+    pub fn source(&self) -> Source {
+        match self {
+            Self::Local(process) | Self::Scoped(_, process) => {
+                Source::Process { uid: process.uid, pid: process.pid.unwrap_or(0) }
+            }
+            Self::Tls(_, address) => Source::Address(*address),
+            Self::Introduced(introduction) => introduction.source,
+            Self::Cluster => Source::Cluster,
+        }
+    }
+
+    /// Refuses clients that are somebody already, whatever they send. A container has no use for a place to guess passwords.
+    pub fn may_log_in(&self) -> Result<(), ApiError> {
+        match self {
+            Self::Local(_) | Self::Tls(..) => Ok(()),
+            _ => Err(ApiError::forbidden(
+                "nobody logs in through a scoped socket or another node: use the API's own address",
+            )),
+        }
     }
 
     /// Marks a request as this client's.
     pub fn mark<B>(&self, request: &mut http::Request<B>) {
-        if let Self::Local(Some(caller)) = self {
-            request.extensions_mut().insert(*caller);
+        if let Self::Local(Process { pid: Some(pid), .. }) = self {
+            request.extensions_mut().insert(Caller(*pid));
         }
         request.extensions_mut().insert(self.clone());
     }
@@ -77,11 +122,19 @@ impl Peer for UnixStream {
     fn unread(&self) -> Option<usize> {
         gantry_linux::socket::unread_by_peer(self).ok()
     }
+
+    fn socket(&self) -> BorrowedFd<'_> {
+        self.as_fd()
+    }
 }
 
 impl Peer for TlsStream<TcpStream> {
     fn unread(&self) -> Option<usize> {
         None
+    }
+
+    fn socket(&self) -> BorrowedFd<'_> {
+        self.get_ref().0.as_fd()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::peer::Peer;
 use bytes::{Buf, Bytes};
+use std::os::fd::BorrowedFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -23,6 +24,10 @@ impl<C> Prefixed<C> {
 impl<C: Peer> Peer for Prefixed<C> {
     fn unread(&self) -> Option<usize> {
         self.inner.unread()
+    }
+
+    fn socket(&self) -> BorrowedFd<'_> {
+        self.inner.socket()
     }
 }
 

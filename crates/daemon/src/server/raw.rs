@@ -1,6 +1,7 @@
 //! A hijack without hyper: the answer is `200 OK` without a length, and then the connection is the process's
 //! stdio.
 
+use super::cord::Cord;
 use super::head::Head;
 use super::peer::{Client, Peer, wait_until_read};
 use super::prefixed::Prefixed;
@@ -19,7 +20,7 @@ use tokio::sync::oneshot;
 const LIMIT: usize = 64 << 10;
 
 /// Serves one request, and the session that results from it.
-pub async fn serve<C>(head: Box<Head>, mut stream: C, client: Client, router: Router)
+pub async fn serve<C>(head: Box<Head>, mut stream: C, client: Client, cord: &Cord, router: Router)
 where
     C: AsyncRead + AsyncWrite + Peer + Unpin + Send + 'static,
 {
@@ -37,6 +38,7 @@ where
     *request.uri_mut() = uri;
     *request.headers_mut() = headers;
     client.mark(&mut request);
+    cord.mark(&mut request);
     let (slot, session) = RawSlot::new();
     request.extensions_mut().insert(slot);
     let response = handle(router, request).await;
@@ -122,7 +124,7 @@ mod tests {
         let (here, mut there) = UnixStream::pair().unwrap();
         let (headers, rest) = (http::HeaderMap::new(), Bytes::new());
         let head = Head { method: http::Method::POST, uri: path.parse().unwrap(), headers, rest };
-        tokio::spawn(serve(Box::new(head), here, Client::Local(None), router));
+        tokio::spawn(async { serve(Box::new(head), here, Client::Cluster, &Cord::default(), router).await });
         let mut text = String::new();
         there.read_to_string(&mut text).await.unwrap();
         text.to_ascii_lowercase()

@@ -26,6 +26,9 @@ export function connect(path: string): WebSocket {
 /** Whether this browser is logged in; undefined until that is known. */
 export const isIn = signal<boolean | undefined>(undefined);
 
+/** Why this user sees no alerts and figures, if that is so. */
+export const noSystem = signal("");
+
 export class Refusal extends Error {
   constructor(readonly status: number, message: string) {
     super(message);
@@ -61,9 +64,20 @@ export function at(node: string, path: string, way = "api"): string {
   return `/${way}/${encodeURIComponent(node)}${path}`;
 }
 
+/** What was refused to this page. It would ask again and again, and each refusal is a line in the audit log. */
+const refused = new Map<string, Refusal>();
+addEventListener("hashchange", () => refused.clear());
+
 /** A JSON document from a node's API. */
 export async function get(node: string, path: string, signal?: AbortSignal): Promise<Json> {
-  return (await ask(at(node, path), { signal })).json();
+  if (noSystem.peek() && /^\/(system\/df|gantry\/(alerts|history|connections))/.test(path)) throw new Refusal(403, noSystem.peek());
+  const address = at(node, path);
+  if (refused.has(address)) throw refused.get(address);
+  const answer = await ask(address, { signal }).catch((reason) => {
+    if (reason.status === 403) refused.set(address, reason);
+    throw reason;
+  });
+  return answer.json();
 }
 
 /** Changes something through a node's API. */
@@ -73,17 +87,37 @@ export async function act(node: string, path: string, body?: unknown, method = "
 }
 
 /** Logs in with the link's token or a password. */
-export async function enter(key: Record<string, string>): Promise<void> {
+export async function enter(key: Record<string, unknown>): Promise<void> {
   const answer = await (await ask("/session", { method: "POST", body: key })).json();
   localStorage.setItem(SESSION, answer.Session);
   isIn.value = true;
+}
+
+/** Where a tab keeps the ticket of its log-in while it is at a provider. So nobody else can end that log-in, or slip in another. */
+const TICKET = "gantry-ticket";
+
+/** Goes to a provider of OpenID Connect. */
+export async function visit(provider: string): Promise<void> {
+  const begun = await (await ask(`/session/providers/${encodeURIComponent(provider)}`, { method: "POST" })).json();
+  sessionStorage.setItem(TICKET, begun.Ticket);
+  location.assign(begun.URL);
+}
+
+/** Logs in with what a provider has sent the browser back with. */
+export async function comeBack(query: URLSearchParams): Promise<void> {
+  const ticket = sessionStorage.getItem(TICKET);
+  sessionStorage.removeItem(TICKET);
+  if (!ticket) throw new Error("This log-in was not begun here. Log in again.");
+  if (query.has("error")) throw new Error(`The provider has refused: ${query.get("error_description") ?? query.get("error")}`);
+  await enter({ Return: { Ticket: ticket, State: query.get("state") ?? "", Code: query.get("code") ?? "", Issuer: query.get("iss") ?? "" } });
 }
 
 export async function leave(): Promise<void> {
   // Without an answer the session ends by itself later.
   await ask("/session", { method: "DELETE" }).catch(() => {});
   localStorage.removeItem(SESSION);
-  isIn.value = false;
+  // The next user of this browser finds nothing of this one.
+  location.reload();
 }
 
 export function filters(wanted: Record<string, string[]>): string {

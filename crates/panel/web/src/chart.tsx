@@ -2,7 +2,7 @@
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
-import { get, type Json } from "./api";
+import { get, noSystem, type Json } from "./api";
 import { reachable } from "./live";
 import { Card, usePolled } from "./ui";
 import { bytes, percent } from "./words";
@@ -148,6 +148,7 @@ export function Curves({ of, each = [] }: { of: Source[]; each?: Source[] }) {
     }));
   const key = JSON.stringify(shown);
   const [histories] = usePolled<{ label: string; parts: Json[] }[]>(read, 10_000, span, key);
+  if (noSystem.value) return <Card title="Use is not shown"><p class="quiet">{noSystem.value}</p></Card>;
   const known = (histories ?? []).filter((one) => one.parts.length > 0);
   const step = span === "hour" ? 10 : 300;
   const taken = known.flatMap((one) => one.parts.flatMap((part) => part.Times.map((time: number) => Math.round(time / step) * step)));

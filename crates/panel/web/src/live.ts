@@ -1,7 +1,7 @@
 // What the managers know, always up to date.
 
 import { computed, signal } from "@preact/signals";
-import { ask, connect, get, isIn } from "./api";
+import { ask, connect, get, isIn, noSystem } from "./api";
 
 export interface Here {
   Name: string;
@@ -9,6 +9,8 @@ export interface Here {
   Version: string;
   Swarm: string;
   Error?: string;
+  User?: string;
+  NoSystem?: string;
 }
 
 export interface Node {
@@ -175,7 +177,10 @@ export function follow(): void {
       silentSince.value = undefined;
     }
     const gone = change.Gone ?? [];
-    if (change.Here) here.value = change.Here;
+    if (change.Here) {
+      here.value = change.Here;
+      noSystem.value = change.Here.NoSystem ?? "";
+    }
     if (change.Alerts) alertsHere.value = change.Alerts;
     nodes.value = changed(nodes.value, change.Nodes, gone);
     services.value = changed(services.value, change.Services, gone);

@@ -1,7 +1,7 @@
 // Logs of a container or of all tasks of a service: followed and searched.
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import { at, connect } from "./api";
+import { ask as request, at, connect } from "./api";
 import { nodeName, tasks } from "./live";
 import { isContinued, LEVELS, levelOf, type Level } from "./levels";
 import { Card, Trouble } from "./ui";
@@ -171,6 +171,7 @@ export function Logs({ of }: { of: Source[] }) {
       const before = last;
       const socket = connect(at(way, `${path}?${query}`, "follow"));
       sockets.set(`${way}${path}`, socket);
+      let isFailed = false;
       socket.onopen = () => setError("");
       socket.onmessage = ({ data }) => {
         if (typeof data === "string") {
@@ -186,10 +187,19 @@ export function Logs({ of }: { of: Source[] }) {
         }
       };
       socket.onclose = () => {
-        if (isGone) return;
+        if (isGone || isFailed) return;
         setTimeout(() => isGone || follow(source, last), 2_000);
       };
-      socket.onerror = () => isGone || setError("The log can't be read now. It goes on as soon as it can.");
+      socket.onerror = async () => {
+        isFailed = true;
+        if (isGone) return;
+        // A WebSocket doesn't tell why it was refused.
+        const reason = await request(at(way, `${path}?stdout=1&tail=0`)).then(() => undefined, (reason) => reason);
+        if (isGone) return;
+        if (reason?.status === 403) return setError(reason.message);
+        setError("The log can't be read now. It goes on as soon as it can.");
+        setTimeout(() => isGone || follow(source, last), 2_000);
+      };
     };
     box.current?.replaceChildren();
     setError("");

@@ -1,8 +1,9 @@
 // The frame of all pages, and the log-in.
 
+import { signal } from "@preact/signals";
 import { render, type ComponentChild } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { ask, enter, isIn, leave } from "./api";
+import { ask, comeBack, enter, isIn, leave, visit } from "./api";
 import { alerts, follow, here, lookElsewhere, reachable, silentSince } from "./live";
 import { ApplicationPage, Applications } from "./pages/applications";
 import { Containers, ContainerPage } from "./pages/containers";
@@ -84,6 +85,7 @@ function Frame() {
           ))}
         </ul>
         <footer>
+          {here.value?.User && <span>Logged in as <strong>{here.value.User}</strong></span>}
           <span>{here.value?.Name}</span>
           <span class="quiet">{here.value && `Gantry ${here.value.Version}`}</span>
           <button type="button" class="small" onClick={() => void leave()}>Log out</button>
@@ -99,13 +101,18 @@ function Frame() {
   );
 }
 
+/** Why the last log-in has failed. */
+const refusal = signal("");
+const refuse = (reason: Error) => void (refusal.value = reason.message);
+
 function LogIn() {
-  const [error, setError] = useState("");
+  const [providers, setProviders] = useState<string[]>([]);
+  useEffect(() => void ask("/session/providers").then((answer) => answer.json()).then(setProviders, () => {}), []);
   const submit = async (event: SubmitEvent) => {
     event.preventDefault();
     const form = new FormData(event.currentTarget as HTMLFormElement);
-    setError("");
-    await enter({ User: String(form.get("user")), Password: String(form.get("password")) }).catch((reason) => setError(reason.message));
+    refusal.value = "";
+    await enter({ User: String(form.get("user")), Password: String(form.get("password")) }).catch(refuse);
   };
   return (
     <main class="login">
@@ -114,8 +121,9 @@ function LogIn() {
         <p><code>gantry panel</code> opens this page without a password.</p>
         <label>User<input name="user" autocomplete="username" required /></label>
         <label>Password<input name="password" type="password" autocomplete="current-password" required /></label>
-        {error && <p class="error" role="alert">{error}</p>}
+        {refusal.value && <p class="error" role="alert">{refusal.value}</p>}
         <button type="submit" class="main">Log in</button>
+        {providers.map((name) => <button key={name} type="button" onClick={() => void visit(name).catch(refuse)}>Log in with {name}</button>)}
       </form>
     </main>
   );
@@ -132,7 +140,11 @@ async function start(): Promise<void> {
     // The link is good once, so it must not stay in the history.
     history.replaceState(null, "", "/#/");
     route.value = [];
-    await enter({ Token: token }).catch(() => {});
+    await enter({ Token: token }).catch(refuse);
+  } else if (location.pathname === "/callback") {
+    const query = new URLSearchParams(location.search);
+    history.replaceState(null, "", "/#/");
+    await comeBack(query).catch(refuse);
   }
   if (!isIn.value) isIn.value = await ask("/api/here/_ping").then(() => true, () => false);
 }

@@ -293,6 +293,28 @@ const CASES = {
     check(address.startsWith("https://"), "this is no TLS");
   },
 
+  /** The suite `rights` runs this: carol of the provider corp may look at the services of one team. */
+  async provider(page) {
+    await page.getByRole("button", { name: "Log in with corp" }).waitFor();
+    if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/login.png` });
+    await press(page, "Log in with corp");
+    await see(page, "Logged in as carol");
+    await see(page, "the right read,kind=system is missing");
+    if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/overview-carol.png` });
+    check(!page.url().includes("code="), "the code stays in the address");
+    await open(page, "Services");
+    await see(page, "of-a");
+    check((await page.getByText("of-b").count()) === 0, "another team's service is shown");
+    await page.getByRole("main").getByRole("link", { name: "of-a" }).first().click();
+    await press(page, "Restart");
+    await page.getByRole("dialog").getByRole("button", { name: "Restart" }).click();
+    await see(page, "gantry user update carol --grant-add");
+    if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/refusal.png` });
+    await page.keyboard.press("Escape");
+    await press(page, "Log out");
+    await page.getByLabel("Password").waitFor();
+  },
+
   /** A picture of a cluster of this size, sent by nobody but this file. */
   async many(page, address) {
     const NODES = 100;

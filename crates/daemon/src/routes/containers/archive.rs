@@ -2,8 +2,9 @@
 
 use crate::daemon::Shared;
 use crate::http::{ApiError, Call, Reply, body, stream};
+use crate::rights::Pinned;
 use axum::body::Body;
-use axum::extract::{Path, Request};
+use axum::extract::Request;
 use base64::Engine as _;
 use gantry_api::container::{FilesystemChange, PathStat};
 use gantry_engine::{Change, ChangeKind};
@@ -12,7 +13,7 @@ use http::{HeaderValue, StatusCode};
 /// Header with information about the path.
 const STAT: &str = "x-docker-container-path-stat";
 
-pub(super) async fn changes(daemon: Shared, Path(id): Path<String>) -> Reply {
+pub(super) async fn changes(daemon: Shared, Pinned(id): Pinned) -> Reply {
     let found = daemon.engine.containers.changes(&id).await?;
     let answer: Vec<FilesystemChange> = without_mount_points(found)
         .into_iter()
@@ -47,25 +48,25 @@ fn without_mount_points(changes: Vec<Change>) -> Vec<Change> {
     kept
 }
 
-pub(super) async fn export(daemon: Shared, Path(id): Path<String>) -> Reply {
+pub(super) async fn export(daemon: Shared, Pinned(id): Pinned) -> Reply {
     Ok(stream::tar(daemon.engine.containers.export(&id).await?))
 }
 
-pub(super) async fn head(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+pub(super) async fn head(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let stat = daemon.engine.containers.archive_stat(&id, path(&call)?).await?;
     let mut response = axum::response::Response::new(Body::empty());
     response.headers_mut().insert(STAT, stat_header(&stat)?);
     Ok(response)
 }
 
-pub(super) async fn get(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+pub(super) async fn get(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let (stat, archive) = daemon.engine.containers.archive_get(&id, path(&call)?).await?;
     let mut response = stream::tar(archive);
     response.headers_mut().insert(STAT, stat_header(&stat)?);
     Ok(response)
 }
 
-pub(super) async fn put(daemon: Shared, Path(id): Path<String>, call: Call, request: Request) -> Reply {
+pub(super) async fn put(daemon: Shared, Pinned(id): Pinned, call: Call, request: Request) -> Reply {
     let path = path(&call)?.to_owned();
     let keep_kind = call.query.flag("noOverwriteDirNonDir");
     let own = call.query.flag("copyUIDGID");

@@ -3,14 +3,14 @@
 use crate::daemon::Shared;
 use crate::http::websocket::{Handshake, Payload};
 use crate::http::{ApiError, Call, Hijack, InputEnd, Reply};
+use crate::rights::Pinned;
 use axum::body::Body;
-use axum::extract::Path;
 use gantry_engine::{AttachOptions, Attachment};
 use http::HeaderMap;
 
 pub(super) async fn attach(
     daemon: Shared,
-    Path(id): Path<String>,
+    Pinned(id): Pinned,
     call: Call,
     hijack: Hijack,
     body: Body,
@@ -22,7 +22,7 @@ pub(super) async fn attach(
 /// Attach over a WebSocket, for web pages with a terminal.
 pub(super) async fn websocket(
     daemon: Shared,
-    Path(id): Path<String>,
+    Pinned(id): Pinned,
     call: Call,
     headers: HeaderMap,
     hijack: Hijack,

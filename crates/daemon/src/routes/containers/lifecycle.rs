@@ -2,6 +2,7 @@
 
 use crate::daemon::Shared;
 use crate::http::{ApiError, Call, Reply, stream};
+use crate::rights::Pinned;
 use axum::extract::Path;
 use bytes::Bytes;
 use futures_util::stream::once;
@@ -10,7 +11,7 @@ use gantry_engine::{ErrorKind, RemoveOptions, WaitCondition};
 use gantry_model::container::StopTimeout;
 use http::{HeaderMap, StatusCode, header};
 
-pub(super) async fn start(daemon: Shared, Path(id): Path<String>, call: Call, headers: HeaderMap) -> Reply {
+pub(super) async fn start(daemon: Shared, Pinned(id): Pinned, call: Call, headers: HeaderMap) -> Reply {
     if has_body(&headers) {
         return Err(ApiError::bad_request(
             "starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24",
@@ -23,12 +24,12 @@ pub(super) async fn start(daemon: Shared, Path(id): Path<String>, call: Call, he
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn stop(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+pub(super) async fn stop(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     daemon.engine.containers.stop(&id, call.query.text("signal"), timeout(&call)?).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn restart(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+pub(super) async fn restart(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     daemon.engine.containers.restart(&id, call.query.text("signal"), timeout(&call)?).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
@@ -46,22 +47,22 @@ fn timeout(call: &Call) -> Result<Option<StopTimeout>, ApiError> {
     Ok(call.query.number("t")?.map(StopTimeout::of_seconds))
 }
 
-pub(super) async fn kill(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+pub(super) async fn kill(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     daemon.engine.containers.kill(&id, call.query.text("signal")).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn pause(daemon: Shared, Path(id): Path<String>) -> Reply {
+pub(super) async fn pause(daemon: Shared, Pinned(id): Pinned) -> Reply {
     daemon.engine.containers.pause(&id).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn unpause(daemon: Shared, Path(id): Path<String>) -> Reply {
+pub(super) async fn unpause(daemon: Shared, Pinned(id): Pinned) -> Reply {
     daemon.engine.containers.unpause(&id).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn resize(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+pub(super) async fn resize(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let (rows, columns) = size(&call)?;
     daemon.engine.containers.resize(&id, rows, columns).await?;
     stream::empty(StatusCode::OK)
@@ -85,7 +86,7 @@ fn side(call: &Call, name: &str, means: &str) -> Result<u16, ApiError> {
     Ok(u16::try_from(number).unwrap_or(u16::MAX))
 }
 
-pub(super) async fn remove(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+pub(super) async fn remove(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let options = RemoveOptions {
         force: call.query.flag("force"),
         volumes: call.query.flag("v"),
@@ -117,7 +118,7 @@ pub(super) async fn remove_link(
 
 /// Sends the head of the answer at once, so that the client knows that it will miss nothing from now on, and
 /// the body at the end.
-pub(super) async fn wait(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+pub(super) async fn wait(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let condition = match call.query.text("condition") {
         None | Some("not-running") => WaitCondition::NotRunning,
         Some("next-exit") => WaitCondition::NextExit,

@@ -3,7 +3,7 @@
 use crate::daemon::Shared;
 use crate::http::hijack::{frame_of, std_of};
 use crate::http::{ApiError, Call, Reply, stream};
-use axum::extract::Path;
+use crate::rights::Pinned;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use gantry_api::stdcopy::{HEADER, Stream as Std, header};
@@ -14,7 +14,7 @@ use gantry_model::container::Program;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 
-pub(super) async fn logs(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+pub(super) async fn logs(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let container = daemon.engine.containers.get(&id)?;
     let options = options(&call)?;
     let shape = Shape {

@@ -2,7 +2,7 @@
 
 use crate::daemon::Shared;
 use crate::http::{Call, Reply, stream};
-use axum::extract::Path;
+use crate::rights::Pinned;
 use futures_util::StreamExt;
 use gantry_api::container::TopResponse;
 use gantry_api::stats::{
@@ -13,13 +13,13 @@ use gantry_engine::{ContainerView, Stats, stats as engine_stats};
 use gantry_model::class::{Class, ClassUse};
 use std::time::Duration;
 
-pub(super) async fn top(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+pub(super) async fn top(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let arguments = call.query.text("ps_args").unwrap_or("-ef");
     let found = daemon.engine.containers.top(&id, arguments).await?;
     stream::json(&TopResponse { processes: found.rows, titles: found.titles })
 }
 
-pub(super) async fn stats(daemon: Shared, Path(id): Path<String>, call: Call) -> Reply {
+pub(super) async fn stats(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let container = daemon.engine.containers.get(&id)?;
     let id = container.id.as_str();
     if !call.query.flag_or("stream", true) {

@@ -5,6 +5,8 @@ use crate::daemon::{Daemon, Shared};
 use crate::http::progress::{self, Reports};
 use crate::http::{ApiError, Call, Json, Reply, body, stream};
 use crate::pull::registry_auth;
+use crate::rights::Actor;
+use crate::rights::admission::image as admission;
 use crate::telemetry::span;
 use axum::body::Body;
 use axum::extract::{Path, Request};
@@ -18,16 +20,17 @@ use gantry_images::oci::IndexPlatform;
 use gantry_images::{LayerStatus, Progress, ProgressSink, PullOptions, RegistryAuth, Store};
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
+use gantry_rights::{Act, Kind, Verb};
 use http::StatusCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::io::AsyncRead;
 
 /// `POST /images/create`: a pull, or with `fromSrc` an import.
-pub(super) async fn create(daemon: Shared, call: Call, request: Request) -> Reply {
+pub(super) async fn create(daemon: Shared, actor: Actor, call: Call, request: Request) -> Reply {
     match (call.query.text("fromImage"), call.query.text("fromSrc")) {
-        (Some(image), _) => pull(&daemon, image, &call).await,
-        (None, Some("-")) => import(&daemon, &call, request.into_body()).await,
-        (None, Some(address)) => import_from(&daemon, &call, address).await,
+        (Some(image), _) => pull(&daemon, &actor, image, &call).await,
+        (None, Some("-")) => import(&daemon, &actor, &call, request.into_body()).await,
+        (None, Some(address)) => import_from(&daemon, &actor, &call, address).await,
         (None, None) => Err(ApiError::bad_request("neither fromImage nor fromSrc given")),
     }
 }
@@ -123,7 +126,7 @@ pub(in crate::routes) fn parse(text: &str) -> Result<Reference, ApiError> {
     Reference::parse(text).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
-async fn pull(daemon: &Arc<Daemon>, image: &str, call: &Call) -> Reply {
+async fn pull(daemon: &Arc<Daemon>, actor: &Actor, image: &str, call: &Call) -> Reply {
     let tag = call.query.text("tag").filter(|tag| !tag.is_empty());
     let reference = match tag {
         // Clients send a digest in the parameter `tag`.
@@ -131,6 +134,7 @@ async fn pull(daemon: &Arc<Daemon>, image: &str, call: &Call) -> Reply {
         Some(tag) => parse(&format!("{image}:{tag}")).or_else(|_| target(image, Some(tag)))?,
         None => parse(image)?,
     };
+    admission::pull(daemon, actor, &reference)?;
     let all = reference.tag().is_none() && reference.digest().is_none();
     let options = PullOptions {
         platform: platform(call)?,
@@ -164,12 +168,12 @@ struct Import {
 }
 
 impl Import {
-    fn of(call: &Call) -> Result<Import, ApiError> {
+    fn of(daemon: &Daemon, actor: &Actor, call: &Call) -> Result<Import, ApiError> {
         let platform = platform(call)?;
         if platform.as_ref().is_some_and(|platform| platform.os != "linux") {
             return Err(ApiError::bad_request("operating system is not supported"));
         }
-        Ok(Import {
+        let mut import = Import {
             name: call.query.text("repo").map(|repo| target(repo, call.query.text("tag"))).transpose()?,
             changes: call.query.all("changes").map(str::to_owned).collect(),
             message: match call.query.text("message") {
@@ -177,7 +181,9 @@ impl Import {
                 _ => format!("Imported from {}", call.query.text("fromSrc").unwrap_or("-")),
             },
             platform,
-        })
+        };
+        admission::create_with_changes(daemon, actor, import.name.as_ref(), &mut import.changes)?;
+        Ok(import)
     }
 
     async fn run(
@@ -199,15 +205,17 @@ impl Import {
     }
 }
 
-async fn import(daemon: &Arc<Daemon>, call: &Call, body: Body) -> Reply {
-    let import = Import::of(call)?;
+async fn import(daemon: &Arc<Daemon>, actor: &Actor, call: &Call, body: Body) -> Reply {
+    let import = Import::of(daemon, actor, call)?;
     let daemon = Arc::clone(daemon);
     progress::run(move |reports| async move { import.run(&daemon, body::reader(body), &reports).await }).await
 }
 
 /// Imports an archive from an address.
-async fn import_from(daemon: &Arc<Daemon>, call: &Call, address: &str) -> Reply {
-    let import = Import::of(call)?;
+async fn import_from(daemon: &Arc<Daemon>, actor: &Actor, call: &Call, address: &str) -> Reply {
+    let import = Import::of(daemon, actor, call)?;
+    // The daemon asks from the host, so it reaches what listens only there.
+    actor.demand(&Act::named(Verb::Use, Kind::HostNetwork, "download"))?;
     let (daemon, address) = (Arc::clone(daemon), address.to_owned());
     progress::run(move |reports| async move {
         let opened = fetch(&address, daemon.puller.registries()).await;
@@ -218,7 +226,7 @@ async fn import_from(daemon: &Arc<Daemon>, call: &Call, address: &str) -> Reply 
     .await
 }
 
-pub(super) async fn push(daemon: &Arc<Daemon>, name: &str, call: &Call) -> Reply {
+pub(super) async fn push(daemon: &Arc<Daemon>, actor: &Actor, name: &str, call: &Call) -> Reply {
     let reference = parse(name)?;
     let repository = reference.familiar_name();
     let references = match call.query.text("tag") {
@@ -226,7 +234,9 @@ pub(super) async fn push(daemon: &Arc<Daemon>, name: &str, call: &Call) -> Reply
         None if reference.tag().is_some() => vec![reference],
         None => tags_of(daemon, &reference),
     };
+    actor.visit.is_about(Verb::Use.as_str(), Kind::Image.as_str(), name);
     for reference in &references {
+        admission::demand(daemon, actor, Verb::Use, &reference.familiar())?;
         meant(daemon, &reference.familiar(), call).await?;
     }
     let (auth, platform) = (auth(call), meant_platform(call)?);
@@ -261,7 +271,7 @@ pub(super) async fn push(daemon: &Arc<Daemon>, name: &str, call: &Call) -> Reply
 }
 
 /// All names of one repository.
-fn tags_of(daemon: &Daemon, repository: &Reference) -> Vec<Reference> {
+pub(crate) fn tags_of(daemon: &Daemon, repository: &Reference) -> Vec<Reference> {
     let names = daemon.images.list().into_iter().flat_map(|image| image.repo_tags);
     let references = names.filter_map(|name| Reference::parse(&name).ok());
     references.filter(|reference| reference.name() == repository.name()).collect()
@@ -289,16 +299,19 @@ pub(super) async fn load(daemon: Shared, call: Call, request: Request) -> Reply 
     .await
 }
 
-pub(super) async fn save_many(daemon: Shared, call: Call) -> Reply {
+pub(super) async fn save_many(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let names: Vec<String> =
         call.query.all("names").filter(|name| !name.is_empty()).map(str::to_owned).collect();
     if names.is_empty() {
         return Err(ApiError::bad_request("no images named: give names=NAME"));
     }
-    save(&daemon, names, &call).await
+    save(&daemon, &actor, names, &call).await
 }
 
-pub(super) async fn save(daemon: &Arc<Daemon>, names: Vec<String>, call: &Call) -> Reply {
+pub(super) async fn save(daemon: &Arc<Daemon>, actor: &Actor, names: Vec<String>, call: &Call) -> Reply {
+    actor.visit.is_about(Verb::Use.as_str(), Kind::Image.as_str(), &names.join(" "));
+    let names = admission::save(daemon, actor, names)?;
+    actor.record()?;
     for name in &names {
         meant(daemon, name, call).await?;
     }
@@ -311,11 +324,21 @@ pub(super) async fn save(daemon: &Arc<Daemon>, names: Vec<String>, call: &Call) 
 }
 
 /// `POST /commit`.
-pub(super) async fn commit(daemon: Shared, call: Call, Json(config): Json<ContainerConfig>) -> Reply {
+pub(super) async fn commit(
+    daemon: Shared,
+    actor: Actor,
+    call: Call,
+    Json(config): Json<ContainerConfig>,
+) -> Reply {
     let query = &call.query;
-    let container = query.required("container")?.to_owned();
+    let container =
+        crate::rights::admission::container::enter(&daemon, &actor, query.required("container")?)?
+            .id
+            .to_string();
     let reference = query.text("repo").map(|repo| target(repo, query.text("tag"))).transpose()?;
     let named = reference.as_ref().map(Reference::familiar);
+    let mut changes = query.all("changes").map(str::to_owned).collect();
+    admission::create_with_changes(&daemon, &actor, reference.as_ref(), &mut changes)?;
     let given = (config != ContainerConfig::default()).then_some(config);
     let program = given.map(gantry_api::config::program).transpose()?;
     let request = CommitRequest {
@@ -323,7 +346,7 @@ pub(super) async fn commit(daemon: Shared, call: Call, Json(config): Json<Contai
         comment: query.text("comment").unwrap_or("").to_owned(),
         author: query.text("author").unwrap_or("").to_owned(),
         pause: query.flag_or("pause", true),
-        changes: query.all("changes").map(str::to_owned).collect(),
+        changes,
         program,
     };
     let id = daemon.engine.containers.commit(&container, request).await?;

@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import { order } from "../application";
 import { ApplicationLink } from "../everywhere";
+import { here } from "../live";
 import { Card, Command, Page, tell, Trouble } from "../ui";
 import { quoted } from "../words";
 
@@ -61,6 +62,7 @@ export function Deploy({ known = "" }: { known?: string }) {
         <Trouble text={error} />
         {runs && !isBusy && !error && <p>It runs: look at <ApplicationLink name={runs} />.</p>}
         {output && <pre class="document" role="status">{output}</pre>}
+        {here.value?.User && <p class="quiet">Unless you are an administrator, the file must stand alone: it can't name other files, folders to build from, or variables.</p>}
         <p class="quiet">This does the same:</p>
         <Command text={`gantry up --project-name ${quoted(name || "NAME")} --file compose.yaml`} />
       </Card>

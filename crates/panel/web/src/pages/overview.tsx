@@ -1,6 +1,7 @@
 // The first page: what is wrong and why, the nodes with their tasks, and the paths between them.
 
 import { useRef } from "preact/hooks";
+import { noSystem } from "../api";
 import { Curves, ofNode } from "../chart";
 import { useFlights } from "../flights";
 import { Load, useLoads } from "../load";
@@ -49,6 +50,7 @@ function OneMachine({ name }: { name: string }) {
 
 function Alerts() {
   const all = alerts.value;
+  if (noSystem.value) return <Card title="Alerts are not shown"><p class="quiet">{noSystem.value}</p></Card>;
   if (!all) return <Card title="Looking around…"><p class="quiet">The manager has just started.</p></Card>;
   return (
     <Card title={all.length === 0 ? "All is well" : `${many(all.length, "thing needs", "things need")} attention`}>

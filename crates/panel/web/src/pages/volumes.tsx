@@ -1,6 +1,6 @@
 // Volumes: the list, and each with its size and who mounts it.
 
-import { filters, get, type Json } from "../api";
+import { filters, get, noSystem, type Json } from "../api";
 import { ContainerLink, NodeLink, Remove, useEverywhere } from "../everywhere";
 import { lost } from "../live";
 import { to } from "../route";
@@ -10,12 +10,12 @@ import { ago, bytes, many } from "../words";
 import { Happened, isAbout } from "./events";
 
 export function Volumes() {
-  const [answer, error, again] = useEverywhere("/system/df?type=volume", 20_000);
+  const [answer, error, again] = useEverywhere(noSystem.value ? "/volumes" : "/system/df?type=volume", 20_000);
   const rows = answer?.found.flatMap(([place, own]) =>
     (own.Volumes ?? []).map((one: Json) => ({
       key: `${place.way} ${one.Name}`,
       text: `${one.Name} ${place.name}`,
-      cells: [<a href={to("volumes", place.way, one.Name)}>{one.Name}</a>, bytes(one.UsageData?.Size ?? 0), many(one.UsageData?.RefCount ?? 0, "container"), <NodeLink id={place.way} />,
+      cells: [<a href={to("volumes", place.way, one.Name)}>{one.Name}</a>, one.UsageData ? bytes(one.UsageData.Size) : "", one.UsageData ? many(one.UsageData.RefCount, "container") : "", <NodeLink id={place.way} />,
         <Remove isSmall way={place.way} path={`/volumes/${encodeURIComponent(one.Name)}`} name={one.Name} command={`volume rm ${one.Name}`} then={again} />],
     })),
   );

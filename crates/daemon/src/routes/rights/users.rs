@@ -1,0 +1,73 @@
+//! Users, their passwords, and their membership in groups.
+
+use super::records::{current, edit, find, note, note_result};
+use crate::daemon::Shared;
+use crate::http::{ApiError, Call, Json, Reply};
+use crate::rights::{Actor, Visit, credentials};
+use axum::extract::Path;
+use gantry_rights::api::{NewPassword, NewUser};
+use gantry_rights::edit::Step;
+use gantry_rights::record::{Group, Password, Sort, User};
+use gantry_rights::{Act, Kind, Verb};
+use http::StatusCode;
+
+pub async fn create(daemon: Shared, visit: Visit, Json(NewUser { user, password }): Json<NewUser>) -> Reply {
+    note_result(&visit, Verb::Create, &user);
+    let password = match password.is_empty() {
+        true => None,
+        false => Some(Step::Create(credentials::password(&user.name, password).await?.into())),
+    };
+    let steps = [Step::Create(User { origin: None, ..user }.into())].into_iter().chain(password);
+    edit(&daemon, steps.collect(), StatusCode::CREATED).await
+}
+
+/// With `force`, also the last one.
+pub async fn remove(daemon: Shared, actor: Actor, Path(name): Path<String>, call: Call) -> Reply {
+    note::<User>(&actor.visit, Verb::Delete, &name);
+    find::<User>(&*current(&daemon).await?, &name)?;
+    let steps =
+        [Step::Remove(User::key(&name))].into_iter().chain(call.query.flag("force").then_some(Step::Reopen));
+    edit(&daemon, steps.collect(), StatusCode::NO_CONTENT).await
+}
+
+/// Its users leave it.
+pub async fn remove_group(daemon: Shared, visit: Visit, Path(name): Path<String>) -> Reply {
+    note::<Group>(&visit, Verb::Delete, &name);
+    let policy = current(&daemon).await?;
+    find::<Group>(&policy, &name)?;
+    let left = policy.all::<User>().filter_map(|(entry, user)| {
+        let mut user = user.clone();
+        user.groups.remove(&name).then(|| Step::Replace(user.into(), entry.version))
+    });
+    edit(&daemon, left.chain([Step::Remove(Group::key(&name))]).collect(), StatusCode::NO_CONTENT).await
+}
+
+/// A user may change its own password if it knows the present one. The user's sessions end.
+pub async fn set_password(
+    daemon: Shared,
+    actor: Actor,
+    Path(name): Path<String>,
+    Json(wanted): Json<NewPassword>,
+) -> Reply {
+    note::<Password>(&actor.visit, Verb::Update, &name);
+    let any = Act::on_all(Verb::Update, Kind::Rights);
+    let is_own = actor.rights.user.as_deref() == Some(&name) && !actor.rights.are_narrowed();
+    let mut steps = Vec::new();
+    if is_own && !actor.may(&any) {
+        steps.push(credentials::check_password(&daemon, &actor.visit, &name, &wanted.current).await?);
+    } else {
+        actor.demand(&any)?;
+    }
+    let policy = current(&daemon).await?;
+    if let Some(origin) = &find::<User>(&policy, &name)?.1.origin {
+        return Err(ApiError::bad_request(format!(
+            "the user {name} logs in at the provider {}, and has no password here",
+            origin.provider
+        )));
+    }
+    steps.push(match wanted.password.is_empty() {
+        true => Step::Remove(Password::key(&name)),
+        false => Step::Set(credentials::password(&name, wanted.password).await?.into()),
+    });
+    edit(&daemon, steps, StatusCode::NO_CONTENT).await
+}
