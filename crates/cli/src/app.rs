@@ -120,6 +120,7 @@ impl Global {
         let choice = self.choice();
         let name = choice.current();
         let client = Client::new(choice.host(&name)?);
+        let client = client.with_token(crate::sessions::token(&choice.config_folder, client.host())?);
         let client = match &self.node {
             Some(node) => client.on_node(node),
             None => client,

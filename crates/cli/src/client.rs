@@ -199,24 +199,39 @@ pub struct Client {
     host: Host,
     /// The node of the host's swarm that answers; `None`: the host itself.
     node: Option<String>,
+    /// Says who this client is.
+    token: Option<String>,
     version: OnceCell<String>,
 }
 
 impl Client {
     /// A client of the daemon at `host`; nothing is sent yet.
     pub fn new(host: Host) -> Client {
-        Client { host, node: None, version: OnceCell::new() }
+        Client { host, node: None, token: None, version: OnceCell::new() }
+    }
+
+    /// A client of the same daemon that comes with this token.
+    #[must_use]
+    pub fn with_token(&self, token: Option<String>) -> Client {
+        Client { token, ..Client::new(self.host.clone()) }
+    }
+
+    /// Its token.
+    pub fn token(&self) -> Option<&str> {
+        self.token.as_deref()
     }
 
     /// A client of another node of the same swarm. The daemon at `host` is a manager, and passes everything on.
     #[must_use]
     pub fn on_node(&self, node: impl Into<String>) -> Client {
-        Client { host: self.host.clone(), node: Some(node.into()), version: OnceCell::new() }
+        Client { node: Some(node.into()), ..self.with_token(self.token.clone()) }
     }
 
-    /// Whether the daemon sees the same files as this process.
+    /// Whether the daemon sees the same files as this process. `GANTRY_REMOTE` says that a socket leads elsewhere.
     pub fn is_local(&self) -> bool {
-        matches!(self.host, Host::Unix(_)) && self.node.is_none()
+        matches!(self.host, Host::Unix(_))
+            && self.node.is_none()
+            && std::env::var_os("GANTRY_REMOTE").is_none()
     }
 
     /// The address.
@@ -301,9 +316,13 @@ impl Client {
 
     async fn exchange(&self, call: Call, target: String, upgrade: bool) -> Result<Response<Incoming>> {
         let host = connect::connect(&self.host).await?;
-        let Some(node) = &self.node else { return exchange_on(host, call, target, upgrade).await };
+        // The manager tells another node who asks, so that node never sees the token.
+        let signed = |call: Call| {
+            call.header_option("authorization", self.token().map(|token| format!("Bearer {token}")))
+        };
+        let Some(node) = &self.node else { return exchange_on(host, signed(call), target, upgrade).await };
         let path = format!("/gantry/nodes/{}/connect", segment(node));
-        let connected = exchange_on(host, Call::post(path.clone()), path, true).await?;
+        let connected = exchange_on(host, signed(Call::post(path.clone())), path, true).await?;
         let stream = upgraded(connected, format!("connect to node {node}")).await?;
         exchange_on(Box::new(stream), call, target, upgrade).await
     }

@@ -27,6 +27,7 @@ pub mod plugin;
 pub mod prompt;
 pub mod prune;
 pub mod quota;
+pub mod rights;
 pub mod service;
 pub mod settings;
 pub mod swarm;
@@ -68,10 +69,16 @@ pub enum Command {
     Push(image::push::Arguments),
     /// List images
     Images(image::list::Arguments),
-    /// Authenticate to a registry
+    /// Authenticate to a registry, or with --cluster to the daemon
     Login(system::login::Arguments),
-    /// Log out from a registry
+    /// Log out from a registry, or with --cluster from the daemon
     Logout(system::logout::Arguments),
+    /// Show who the daemon takes you for, and your grants
+    Whoami(rights::whoami::Arguments),
+    /// Ask whether you may do something
+    CanI(rights::can_i::Arguments),
+    /// Show who did what from where, and what was refused
+    Audit(rights::audit::Arguments),
     /// Show the version information
     Version(system::version::Arguments),
     /// Display system-wide information
@@ -122,6 +129,24 @@ pub enum Command {
     /// Manage quality classes: what services are promised of network, disk, processors and memory
     #[command(subcommand)]
     Class(class::Class),
+    /// Manage users of the cluster
+    #[command(subcommand)]
+    User(rights::user::Users),
+    /// Manage groups of users
+    #[command(subcommand)]
+    Group(rights::group::Groups),
+    /// Manage roles: grants under a name
+    #[command(subcommand)]
+    Role(rights::role::Roles),
+    /// Manage providers of OpenID Connect, at which users log in
+    #[command(subcommand)]
+    Provider(rights::provider::Providers),
+    /// Manage tokens and sessions
+    #[command(subcommand)]
+    Token(rights::token::Tokens),
+    /// Manage scoped sockets: the API with few rights, for containers
+    #[command(subcommand)]
+    Socket(rights::socket::Sockets),
     /// Manage quotas: what the services of each owner may take, and their shares of a full cluster
     #[command(subcommand)]
     Quota(quota::Quota),
@@ -224,6 +249,9 @@ impl Command {
             Command::Images(arguments) => image::list::run(arguments, context).await,
             Command::Login(arguments) => system::login::run(arguments, context).await,
             Command::Logout(arguments) => system::logout::run(arguments, context).await,
+            Command::Whoami(arguments) => rights::whoami::run(arguments, context).await,
+            Command::CanI(arguments) => rights::can_i::run(arguments, context).await,
+            Command::Audit(arguments) => rights::audit::run(arguments, context).await,
             Command::Version(arguments) => system::version::run(arguments, context).await,
             Command::Info(arguments) => system::info::run(arguments, context).await,
             Command::Doctor(arguments) => doctor::run(arguments, context).await,
@@ -245,6 +273,12 @@ impl Command {
             Command::Swarm(command) => command.run(context).await,
             Command::Node(command) => command.run(context).await,
             Command::Class(command) => command.run(context).await,
+            Command::User(command) => command.run(context).await,
+            Command::Group(command) => command.run(context).await,
+            Command::Role(command) => command.run(context).await,
+            Command::Provider(command) => command.run(context).await,
+            Command::Token(command) => command.run(context).await,
+            Command::Socket(command) => command.run(context).await,
             Command::Quota(command) => command.run(context).await,
             Command::Maintenance(command) => command.run(context).await,
             Command::Fault(command) => command.run(context).await,

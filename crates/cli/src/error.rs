@@ -231,6 +231,10 @@ impl Error {
             Error::Connect { .. } => Some(
                 "is the daemon running? Start it with `systemctl start gantry` or `gantry daemon`, or name another address with -H or GANTRY_HOST".to_owned(),
             ),
+            Error::Http { source, .. } if source.is_parse() => Some("does the daemon speak TLS there? Then use --tlsverify".to_owned()),
+            Error::Daemon { status: 401, message, .. } if message.contains("token or session") => {
+                Some("`gantry login --cluster` begins a new session, and `gantry logout --cluster` forgets this one".to_owned())
+            }
             Error::Daemon { kind: Some(kind), .. } => hint(*kind).map(str::to_owned),
             Error::NoUnlockKey => Some("`gantry swarm update --autolock` makes one".to_owned()),
             Error::NoPort { container, .. } => Some(format!("`gantry port {container}` lists its ports")),

@@ -32,6 +32,7 @@ pub mod playground;
 pub mod plugin;
 pub mod progress;
 pub mod session;
+pub mod sessions;
 pub mod syntax;
 pub mod table;
 pub mod terminal;

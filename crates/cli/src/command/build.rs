@@ -217,8 +217,8 @@ async fn build(
         order.dockerfile.clone_from(&recipe.text);
         order.dockerignore.clone_from(&recipe.ignored);
         order.context = folder.as_deref().map(|folder| folders.open(folder)).transpose()?;
-        let mut progress = Progress::new(mode)?;
-        if let Some(built) = direct::build(&order, &mut progress, context).await? {
+        let (files, mut progress) = ((folder.as_deref(), &folders), Progress::new(mode)?);
+        if let Some(built) = direct::build(&order, files, &mut progress, context).await? {
             if let Built::Image(image) = &built {
                 cache::finish(&order.cache_to, &image.caches)?;
             }

@@ -34,7 +34,9 @@ pub struct Arguments {
 /// Serves the panel until it is interrupted.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let own = Arc::clone(&context.client);
-    let also = arguments.also.iter().map(|address| Ok(Arc::new(Client::new(own.host().another(address)?))));
+    let also = arguments.also.iter().map(|address| {
+        Ok(Arc::new(Client::new(own.host().another(address)?).with_token(own.token().map(str::to_owned))))
+    });
     let managers = Managers {
         all: [Ok(Arc::clone(&own))].into_iter().chain(also).collect::<Result<_>>()?,
         present: AtomicUsize::new(0),
@@ -69,9 +71,10 @@ async fn listen(port: Option<u16>) -> Result<TcpListener> {
 
 /// Opens the address if there is a desktop. Other users can read command lines, so the address stands in a file, which is
 /// there as long as the result.
-fn open(address: &str) -> Option<tempfile::NamedTempFile> {
+pub fn open(address: &str) -> Option<tempfile::NamedTempFile> {
     let has_desktop = ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| std::env::var_os(name).is_some());
     let mut page = has_desktop.then(|| tempfile::Builder::new().suffix(".html").tempfile().ok())??;
+    let address = address.replace('&', "&amp;").replace('"', "%22");
     write!(page, "<!doctype html><meta http-equiv=refresh content=\"0;url={address}\">").ok()?;
     let nothing = Stdio::null;
     let mut command = Command::new("xdg-open");

@@ -1,20 +1,32 @@
-//! A build whose files the daemon reads where they are: `POST /gantry/build`, on the daemon's own machine.
+//! A build whose files the daemon reads where they are: `POST /gantry/build`, on the daemon's own machine. A
+//! daemon that may not read them gets them as archives with the same order.
 
 use super::Built;
 use super::options::{Named, named_context};
+use super::pack::{Selection, pack};
 use super::progress::{BETWEEN, Progress};
 use crate::client::Call;
 use crate::client::frames::Documents;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::pipe::{Writer, pipe};
 use gantry_api::build::{BuildOrder, Folder, News};
+use gantry_dockerfile::ignore::Patterns;
 use rustix::fs::{Mode, OFlags};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Seek, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use tokio::io::AsyncRead;
 
 /// Folders that are open for the daemon, until the build has ended.
 #[derive(Default)]
-pub struct Folders(Vec<OwnedFd>);
+pub struct Folders {
+    open: Vec<OwnedFd>,
+    /// Those of contexts with a name.
+    named: BTreeMap<String, PathBuf>,
+}
 
 impl Folders {
     /// Opens a folder. Who may not list it can't have it built either.
@@ -28,7 +40,7 @@ impl Folders {
         let stat = rustix::fs::fstat(&folder).map_err(failed)?;
         let path = std::path::absolute(path).ok().and_then(|path| path.into_os_string().into_string().ok());
         let known = Folder { descriptor: folder.as_raw_fd(), device: stat.st_dev, inode: stat.st_ino, path };
-        self.0.push(folder);
+        self.open.push(folder);
         Ok(known)
     }
 
@@ -38,7 +50,8 @@ impl Folders {
             match named_context(text)? {
                 (name, Named::Folder(path)) => {
                     order.options.insert(format!("context:{name}"), format!("local:{name}"));
-                    order.contexts.insert(name, self.open(&path)?);
+                    order.contexts.insert(name.clone(), self.open(&path)?);
+                    self.named.insert(name, path);
                 }
                 (name, Named::Elsewhere(address)) => {
                     order.options.insert(format!("context:{name}"), address);
@@ -50,8 +63,23 @@ impl Folders {
 }
 
 /// Sends an order, and shows what happens until there is a result; `None` if the daemon has no such endpoint, as Docker's.
-pub async fn build(order: &BuildOrder, progress: &mut Progress, context: &Context) -> Result<Option<Built>> {
+pub async fn build(
+    order: &BuildOrder,
+    (folder, folders): (Option<&Path>, &Folders),
+    progress: &mut Progress,
+    context: &Context,
+) -> Result<Option<Built>> {
     let answer = match context.client.send_unversioned(Call::post("/gantry/build").json(order)).await {
+        Err(Error::Daemon { status: 415, message, .. }) => {
+            let (archives, writer) = archives(order, folder, folders, &message)?;
+            let call = Call::post("/gantry/build/archive").stream(archives, "application/octet-stream");
+            let answer = context.client.send_unversioned(call).await;
+            writer.end().await?;
+            answer
+        }
+        answer => answer,
+    };
+    let answer = match answer {
         Err(Error::Daemon { status: 404, message, .. }) if message == "page not found" => return Ok(None),
         // The order is wrong, or its Dockerfile.
         Err(Error::Daemon { message, .. }) => return Err(Error::Build(message)),
@@ -68,6 +96,44 @@ pub async fn build(order: &BuildOrder, progress: &mut Progress, context: &Contex
         }
         Some(News::Event(_)) | None => Err(Error::Build("the daemon has gone before the end".to_owned())),
     }
+}
+
+/// The order as a line, each named context behind its length, and the build context. `why` is the daemon's reason to want them.
+fn archives(
+    order: &BuildOrder,
+    folder: Option<&Path>,
+    folders: &Folders,
+    why: &str,
+) -> Result<(impl AsyncRead + Send + Sync + 'static + use<>, Writer)> {
+    for (is_used, flag) in
+        [(!order.agents.is_empty(), "--ssh"), (!order.caches.is_empty(), "a cache of type local")]
+    {
+        if is_used {
+            return Err(Error::invalid(format!(
+                "{flag} does not work here: {why}. It works with docker buildx build"
+            )));
+        }
+    }
+    let ignored = Patterns::read(order.dockerignore.as_bytes());
+    let ignored = ignored.map_err(|e| Error::invalid(format!("read .dockerignore: {e}")))?;
+    let (order, folder, named) = (order.clone(), folder.map(Path::to_owned), folders.named.clone());
+    Ok(pipe(move |to| {
+        let failed = || Error::io("send the build context");
+        serde_json::to_writer(&mut *to, &order).map_err(io::Error::from).map_err(failed())?;
+        writeln!(to).map_err(failed())?;
+        for path in named.values() {
+            let mut file = tempfile::tempfile().map_err(failed())?;
+            pack(Some(path), &Selection::default(), &mut file)?;
+            send_with_length(&mut file, to).map_err(failed())?;
+        }
+        pack(folder.as_deref(), &Selection { ignored, ..Selection::default() }, to)
+    }))
+}
+
+fn send_with_length(file: &mut File, to: &mut dyn Write) -> io::Result<()> {
+    to.write_all(&file.stream_position()?.to_be_bytes())?;
+    file.rewind()?;
+    io::copy(file, to).map(drop)
 }
 
 /// Shows events until something else comes, which is the last line; `None` if there is none.

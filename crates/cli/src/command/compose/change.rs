@@ -13,6 +13,7 @@ use gantry_model::digest::Digest;
 use gantry_model::service::{ContainerSpec, ServiceSpec};
 use serde::Serialize;
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// The label with the folder of a project, which `docker compose ls` shows.
 const LABEL_FOLDER: &str = "com.docker.compose.project.working_dir";
@@ -78,7 +79,36 @@ pub async fn send(
 pub fn is_same(old: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     old.labels.get(LABEL_HASH) == wanted.labels.get(LABEL_HASH)
         && old.mode == wanted.mode
-        && essence(old) == essence(wanted)
+        && essence(&as_asked(old, wanted)) == essence(wanted)
+}
+
+/// A specification without the labels that the daemon has added for the rights of a client (docs/rights.md).
+pub fn as_asked(stored: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
+    const SAME: &str = "gantry.same";
+    type Labels = BTreeMap<String, String>;
+    let strip = |labels: &mut Labels, asked: &Labels, also: &Labels| {
+        let named = labels.get(SAME).cloned().unwrap_or_default();
+        let is_added = |key: &String, value: &String| {
+            key.starts_with(SAME) || named.split(',').any(|one| one == key) || also.get(key) == Some(value)
+        };
+        labels.retain(|key, value| asked.contains_key(key) || !is_added(key, value));
+    };
+    let mut spec = stored.clone();
+    let (Some(container), Some(asked)) =
+        (&mut spec.task_template.container_spec, &wanted.task_template.container_spec)
+    else {
+        return spec;
+    };
+    strip(&mut spec.labels, &wanted.labels, &container.labels);
+    strip(&mut container.labels, &asked.labels, &stored.labels);
+    for (mount, asked) in container.mounts.iter_mut().zip(&asked.mounts) {
+        let Some(options) = &mut mount.volume_options else { continue };
+        strip(&mut options.labels, &asked.volume_options.clone().unwrap_or_default().labels, &stored.labels);
+        mount
+            .volume_options
+            .take_if(|options| asked.volume_options.is_none() && *options == Default::default());
+    }
+    spec
 }
 
 /// The container as the files give it. Somebody may have changed it since, by `docker service update`.

@@ -47,7 +47,10 @@ pub async fn run(project: &mut Project, context: &Context) -> Result<()> {
         let known = read_spec(known)?;
         match is_same(&known, spec) && !is_built {
             true => println!("keep   service {key}"),
-            false => println!("update service {key}: {}", shown(&changes(&known, spec), is_built)),
+            false => println!(
+                "update service {key}: {}",
+                shown(&changes(&super::change::as_asked(&known, spec), spec), is_built)
+            ),
         }
     }
     for lost in old.keys().filter(|key| !wanted.services.contains_key(**key)) {

@@ -19,6 +19,7 @@ use gantry_compose::application::{LABEL_STACK, data_name};
 use gantry_model::reference::Reference;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::ServiceSpec;
+use gantry_rights::api::Verdict;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -120,7 +121,13 @@ pub async fn record(
     context: &Context,
 ) -> Result<u64> {
     let mut releases = all(name, context).await?;
-    if let Some(last) = releases.last().filter(|last| last.services == *services) {
+    let has = |last: &Release, key, wanted| {
+        last.services.get(key).is_some_and(|stored| super::change::as_asked(stored, wanted) == *wanted)
+    };
+    let is_present = |last: &&Release| {
+        last.services.len() == services.len() && services.iter().all(|(key, wanted)| has(last, key, wanted))
+    };
+    if let Some(last) = releases.last().filter(is_present) {
         return Ok(last.number);
     }
     let number = releases.last().map_or(1, |last| last.number + 1);
@@ -134,6 +141,7 @@ pub async fn record(
         let (repository, tag) = tag.rsplit_once(':').unwrap_or((&tag, "latest"));
         let query = Query::new().set("repo", repository).set("tag", tag);
         match images::holder(image, context).await {
+            Some(there) if is_foreign(image, &there).await => {}
             Some(there) => there.client.post(format!("/images/{}/tag", image_path(image)), query).await?,
             None => eprintln!(
                 "WARNING: no manager has the image {repository} any more, so it may not be there for a return to this release"
@@ -154,6 +162,16 @@ pub async fn record(
         forget(name, old, context).await?;
     }
     Ok(number)
+}
+
+/// Whether an image is one that all teams of its node share. A limited client may run it, but give it no name.
+async fn is_foreign(image: &str, context: &Context) -> bool {
+    let query = Query::new().set("verb", "update").set("kind", "image").set("name", image);
+    context
+        .client
+        .json::<Verdict>(Call::get("/gantry/can-i").query(query))
+        .await
+        .is_ok_and(|verdict| !verdict.allowed)
 }
 
 /// Removes a release, and the names by which its images were kept.

@@ -2,7 +2,7 @@
 
 use crate::auth::{self, Credentials, Kept};
 use crate::client::Call;
-use crate::command::prompt;
+use crate::command::{prompt, rights};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::At;
@@ -14,6 +14,12 @@ use std::io::{Read, stdin};
 /// Arguments.
 #[derive(Debug, Args)]
 pub struct Arguments {
+    /// Log in at the daemon itself, as a user of the cluster
+    #[arg(long, conflicts_with_all = ["server", "password"])]
+    cluster: bool,
+    /// With --cluster: log in at this provider of OpenID Connect, in a browser
+    #[arg(long, value_name = "NAME", requires = "cluster", conflicts_with_all = ["username", "password_stdin"])]
+    provider: Option<String>,
     /// Password or Personal Access Token (PAT)
     #[arg(short, long)]
     password: Option<String>,
@@ -30,6 +36,12 @@ pub struct Arguments {
 
 /// Checks credentials with the registry, then stores them.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    if let Some(provider) = &arguments.provider {
+        return rights::browser::log_in(provider, context).await;
+    }
+    if arguments.cluster {
+        return rights::login::with_password(arguments.username, arguments.password_stdin, context).await;
+    }
     let server = auth::server_key(arguments.server.as_deref().unwrap_or_default().trim_end_matches('/'));
     let mut config = context.config()?;
     let credentials = if arguments.username.is_none() && !arguments.password_stdin {

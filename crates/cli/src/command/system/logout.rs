@@ -9,6 +9,9 @@ use clap::Args;
 /// Arguments.
 #[derive(Debug, Args)]
 pub struct Arguments {
+    /// End the session at the daemon itself
+    #[arg(long, conflicts_with = "server")]
+    cluster: bool,
     /// Registry; Docker Hub when none is given
     #[arg(value_name = "SERVER")]
     server: Option<String>,
@@ -16,6 +19,9 @@ pub struct Arguments {
 
 /// Forgets the credentials of a registry.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    if arguments.cluster {
+        return crate::command::rights::login::out(context).await;
+    }
     let server = auth::server_key(arguments.server.as_deref().unwrap_or_default().trim_end_matches('/'));
     let known = context.config()?.forget(&server)?;
     let text = if known { "Removing login credentials for" } else { "Not logged in to" };
