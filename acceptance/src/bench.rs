@@ -17,6 +17,7 @@ pub mod jobs;
 pub mod memory;
 pub mod network;
 pub mod plugins;
+pub mod rights;
 pub mod rootless;
 pub mod router;
 pub mod runtime;

@@ -14,6 +14,7 @@ pub struct Docker {
     program: PathBuf,
     socket: PathBuf,
     config: PathBuf,
+    variables: Vec<(&'static str, String)>,
 }
 
 /// The result of a command.
@@ -30,7 +31,12 @@ pub struct Answer {
 impl Docker {
     /// The client of the daemon at this socket. `config` is its own directory for credentials.
     pub fn new(socket: &Path, config: &Path) -> Self {
-        Self { program: PathBuf::from(executable()), socket: socket.to_owned(), config: config.to_owned() }
+        Self {
+            program: PathBuf::from(executable()),
+            socket: socket.to_owned(),
+            config: config.to_owned(),
+            variables: Vec::new(),
+        }
     }
 
     /// The same node, but with another program that takes docker's arguments and environment.
@@ -43,6 +49,12 @@ impl Docker {
     #[must_use]
     pub fn at(&self, socket: &Path) -> Self {
         Self { socket: socket.to_owned(), ..self.clone() }
+    }
+
+    /// The same client with one more variable, which goes before the usual ones.
+    #[must_use]
+    pub fn with(&self, name: &'static str, value: impl Into<String>) -> Self {
+        Self { variables: [self.variables.clone(), vec![(name, value.into())]].concat(), ..self.clone() }
     }
 
     /// Path of the daemon's socket.
@@ -58,6 +70,7 @@ impl Docker {
             .env("DOCKER_CONFIG", &self.config)
             .env("DOCKER_CLI_HINTS", "false")
             .env_remove("DOCKER_CONTEXT")
+            .envs(self.variables.iter().cloned())
             .args(args)
             .stdin(Stdio::null());
         command

@@ -23,13 +23,18 @@ impl Reply {
 
 /// Sends one request with a JSON body and reads the whole response.
 pub fn request(socket: &Path, method: &str, path: &str, body: &str) -> Reply {
+    request_with(socket, "", method, path, body)
+}
+
+/// The same with more headers, each with the end of its line.
+pub fn request_with(socket: &Path, headers: &str, method: &str, path: &str, body: &str) -> Reply {
     let mut stream =
         UnixStream::connect(socket).unwrap_or_else(|e| panic!("connect to {}: {e}", socket.display()));
     stream
         .set_read_timeout(Some(Duration::from_secs(30)))
         .unwrap_or_else(|e| panic!("set a time limit: {e}"));
     let head = format!(
-        "{method} {path} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
+        "{method} {path} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n{headers}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
     // If a body is too large, a server may answer and close the connection before it has read all of it.

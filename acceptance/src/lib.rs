@@ -6,6 +6,7 @@
 //! nodes but never on another case.
 
 pub mod bench;
+pub mod certificates;
 pub mod cluster;
 pub mod demo;
 pub mod docker;

@@ -3,7 +3,7 @@
 
 use acceptance::bench::{
     applications, build, burst, classes, day, engine, functions, handover, hundred, images, jobs, memory,
-    network, plugins, rootless, router, runtime, s3, services, starts, switching, syslog,
+    network, plugins, rights, rootless, router, runtime, s3, services, starts, switching, syslog,
 };
 use std::process::ExitCode;
 
@@ -34,6 +34,7 @@ const ALL: &[Bench] = &[
     ("syslog", syslog::run),
     ("plugins", plugins::run),
     ("s3", s3::run),
+    ("rights", rights::run),
 ];
 
 /// Parts of benchmarks, which run alone only if they are named.

@@ -3,8 +3,6 @@
 use crate::{Bench, Running};
 use acceptance::suite::Case;
 use acceptance::{http, wait};
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
-use std::path::Path;
 use std::process::Stdio;
 use tempfile::TempDir;
 
@@ -82,7 +80,7 @@ fn each_request(_: &()) {
 
 fn by_certificate(_: &()) {
     let keys = tempfile::tempdir().unwrap();
-    certificates(keys.path(), &["server", "viewer", "admin"]).unwrap();
+    acceptance::certificates::write(keys.path(), &["server", "viewer", "admin"]).unwrap();
     let files = |name: &str| {
         let flag = |flag: &str, file: &str| format!("--{flag}={}", keys.path().join(file).display());
         let own = [flag("tlscert", &format!("{name}.crt")), flag("tlskey", &format!("{name}.key"))];
@@ -106,18 +104,4 @@ fn by_certificate(_: &()) {
     assert!(said("viewer", "container inspect box").contains("the answer holds a password"));
     let call = plugin.calls(REQUEST).pop().unwrap();
     assert!(call["UserAuthNMethod"] == "TLS" && call["RequestPeerCertificates"][0].is_string(), "{call}");
-}
-
-fn certificates(folder: &Path, names: &[&str]) -> Result<(), Box<dyn std::error::Error>> {
-    let (mut authority, key) = (CertificateParams::new([])?, KeyPair::generate()?);
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    std::fs::write(folder.join("ca.crt"), authority.self_signed(&key)?.pem())?;
-    let issuer = Issuer::new(authority, key);
-    for name in names {
-        let (mut own, key) = (CertificateParams::new(["127.0.0.1".to_owned()])?, KeyPair::generate()?);
-        own.distinguished_name.push(DnType::CommonName, *name);
-        std::fs::write(folder.join(format!("{name}.crt")), own.signed_by(&key, &issuer)?.pem())?;
-        std::fs::write(folder.join(format!("{name}.key")), key.serialize_pem())?;
-    }
-    Ok(())
 }
