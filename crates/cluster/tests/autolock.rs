@@ -42,7 +42,14 @@ fn holds(folder: &Path, text: &str) -> Vec<String> {
         let path = entry.expect("entry").path();
         if path.is_dir() {
             found.extend(holds(&path, text));
-        } else if std::fs::read(&path).expect("file").windows(text.len()).any(|w| w == text.as_bytes()) {
+            continue;
+        }
+        let content = match std::fs::read(&path) {
+            // The node is running, and has given a new file its name.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            content => content.expect("file"),
+        };
+        if content.windows(text.len()).any(|w| w == text.as_bytes()) {
             found.push(path.display().to_string());
         }
     }
