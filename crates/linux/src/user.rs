@@ -92,6 +92,12 @@ pub fn resolve_in(
     Ok(identity)
 }
 
+/// The name of the account with this id in the content of /etc/passwd.
+pub fn name_in(passwd: &str, uid: u32) -> Option<&str> {
+    let uid = uid.to_string();
+    passwd.lines().find(|line| line.split(':').nth(2) == Some(&uid))?.split(':').next()
+}
+
 fn group_id(group: &str, wanted: &str) -> Result<u32, UserError> {
     if let Some(number) = parse_id(wanted)? {
         return Ok(number);

@@ -243,11 +243,8 @@ impl Store {
         let Ok(uid) = fs::metadata(self.folder(id)).map(|metadata| metadata.uid()) else {
             return String::new();
         };
-        // passwd(5): name:password:uid:...
         let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
-        let is_him = |line: &&str| line.split(':').nth(2) == Some(uid.to_string().as_str());
-        let name = users.lines().find(is_him).and_then(|line| line.split(':').next());
-        name.map_or_else(|| format!("#{uid}"), str::to_owned)
+        gantry_linux::user::name_in(&users, uid).map_or_else(|| format!("#{uid}"), str::to_owned)
     }
 
     /// Removes the folder of a container.

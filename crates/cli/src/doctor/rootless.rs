@@ -27,9 +27,9 @@ fn read(path: &str) -> String {
 }
 
 fn ids(path: &str) -> Finding {
-    let (uid, accounts) = (rustix::process::geteuid().as_raw().to_string(), read("/etc/passwd"));
-    let own = accounts.lines().find(|line| line.split(':').nth(2) == Some(&uid));
-    let name = own.and_then(|line| line.split(':').next()).unwrap_or(&uid);
+    let (number, accounts) = (rustix::process::geteuid().as_raw(), read("/etc/passwd"));
+    let uid = number.to_string();
+    let name = gantry_linux::user::name_in(&accounts, number).unwrap_or(&uid);
     let ranges = subordinate(&read(path), |owner| owner == name || owner == uid);
     match ranges.iter().map(|(_, count)| u64::from(*count)).sum::<u64>() {
         0 => {

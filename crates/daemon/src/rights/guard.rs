@@ -114,9 +114,8 @@ async fn authenticate(
 
 /// The name of an account of this machine; `uid-1234` if /etc/passwd does not have it.
 fn account(uid: u32) -> String {
-    let (accounts, uid) = (std::fs::read_to_string("/etc/passwd").unwrap_or_default(), uid.to_string());
-    let line = accounts.lines().find(|line| line.split(':').nth(2) == Some(&uid));
-    line.and_then(|line| line.split(':').next()).map_or_else(|| format!("uid-{uid}"), str::to_owned)
+    let accounts = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    gantry_linux::user::name_in(&accounts, uid).map_or_else(|| format!("uid-{uid}"), str::to_owned)
 }
 
 /// The second step, for requests that have an endpoint: demands what it needs, and writes the beginning into the audit log.
