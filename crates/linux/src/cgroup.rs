@@ -387,6 +387,11 @@ impl Cgroup {
         stats::oom_kills(self)
     }
 
+    /// How often the limit of processes made a fork in the group fail.
+    pub fn refused_forks(&self) -> u64 {
+        stats::refused_forks(self)
+    }
+
     /// A descriptor that becomes readable when the kernel kills a process in the group because of missing
     /// memory.
     pub fn oom_watch(&self) -> Result<OwnedFd, CgroupError> {

@@ -38,6 +38,7 @@ pub struct Entry {
     pub reply: Tuple,
     /// Mark of the connection.
     pub mark: u32,
+    /// The reply's tuple as the kernel wrote it.
     tuple: Vec<u8>,
     id: Vec<u8>,
 }
@@ -70,10 +71,10 @@ fn parse_tuple(value: &[u8]) -> Option<Tuple> {
 fn parse(payload: &[u8]) -> Option<Entry> {
     let attrs = payload.get(4..)?;
     let find = |wanted| attributes(attrs).find(|(kind, _)| *kind == wanted).map(|(_, value)| value);
-    let tuple = find(TUPLE_ORIGINAL)?;
+    let tuple = find(TUPLE_REPLY)?;
     Some(Entry {
-        original: parse_tuple(tuple)?,
-        reply: parse_tuple(find(TUPLE_REPLY)?)?,
+        original: parse_tuple(find(TUPLE_ORIGINAL)?)?,
+        reply: parse_tuple(tuple)?,
         mark: find(MARK).map_or(0, |v| u32::from_be(read_u32(v))),
         tuple: tuple.to_vec(),
         id: find(ID).unwrap_or_default().to_vec(),
@@ -112,8 +113,9 @@ impl Socket {
         for entry in self.connections()?.into_iter().filter(|entry| gone(entry)) {
             let Tuple { source, destination, .. } = entry.original;
             let mut m = Message::new(DELETE, 0, format!("delete connection {source} → {destination}"));
-            // The id ensures that a newer connection with the same addresses is not deleted.
-            m.put(&[family(source), 0, 0, 0]).attr(TUPLE_ORIGINAL | 0x8000, &entry.tuple).attr(ID, &entry.id);
+            // A client may have used its port again since the listing. That connection usually has the same id
+            // (findings/conntrack-id-repeats.sh), and only the reply's tuple shows that it leads somewhere else.
+            m.put(&[family(source), 0, 0, 0]).attr(TUPLE_REPLY | 0x8000, &entry.tuple).attr(ID, &entry.id);
             batch.push(m);
         }
         let count = batch.len();

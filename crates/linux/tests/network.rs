@@ -256,6 +256,38 @@ fn connections_are_listed_and_deleted() {
 }
 
 #[test]
+fn a_connection_that_takes_the_port_of_a_listed_one_is_not_deleted() {
+    let node = NetNs::anonymous().expect("make a namespace (this test needs root)");
+    let mut route = inside(&node, Socket::route).expect("socket");
+    route.request(change(1, Change { up: Some(true), ..Change::default() })).expect("lo up");
+    let [old, new] = [2, 3].map(|n| IpAddr::from([127, 0, 0, n]));
+    let connect_to = |backend: IpAddr| {
+        let mut t = Transaction::new(Family::Inet, "gantry");
+        t.table().base_chain("out", ChainKind::Nat, Hook::Output, -100);
+        t.flush_chain("out");
+        t.rule("out", &Rule::new().daddr(Ipv4Addr::new(127, 0, 0, 9)).dnat_random(&[backend]));
+        t.commit(&mut Socket::netfilter().expect("socket")).expect("commit");
+        let server = std::net::TcpListener::bind((backend, 5000)).expect("bind");
+        let mut client = std::net::TcpStream::connect("127.0.0.9:5000").expect("connect");
+        // Who closes last has its port free at once.
+        drop(server.accept().expect("accept"));
+        std::io::Read::read_to_end(&mut client, &mut Vec::new()).expect("the end");
+    };
+    let left = inside(&node, || {
+        std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", "40000 40000").expect("one port");
+        connect_to(old);
+        let mut socket = Socket::netfilter().expect("socket");
+        let is_old = |entry: &gantry_linux::conntrack::Entry| {
+            connect_to(new);
+            entry.reply.source == old
+        };
+        assert_eq!(socket.delete_connections(is_old).expect("delete"), 1);
+        socket.connections().expect("list")
+    });
+    assert_eq!(left.iter().map(|entry| entry.reply.source).collect::<Vec<_>>(), [new]);
+}
+
+#[test]
 fn an_unknown_message_is_refused_with_its_act() {
     let node = NetNs::anonymous().expect("make a namespace (this test needs root)");
     let mut socket = inside(&node, Socket::route).expect("socket");

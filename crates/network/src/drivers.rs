@@ -3,7 +3,7 @@
 mod bridge;
 mod external;
 mod plain;
-mod sublinks;
+pub(crate) mod sublinks;
 
 use crate::definition::Layout;
 use crate::error::{NetworkError, Result};

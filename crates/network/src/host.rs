@@ -48,6 +48,12 @@ pub struct Plug<'a> {
     pub port: Port,
 }
 
+/// The parent and the id of the VLAN that a name such as `eth0.10` stands for.
+pub(crate) fn vlan_of(name: &str) -> Option<(&str, u16)> {
+    let (parent, id) = name.rsplit_once('.')?;
+    Some((parent, id.parse().ok().filter(|id| (1..4095).contains(id))?))
+}
+
 /// A link on top of a parent link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sublink {
@@ -282,8 +288,7 @@ impl Host {
     /// Creates the VLAN that a name such as `eth0.10` stands for. Returns `false` if the name stands for none. The link gets its
     /// name and its alias in one step, as a bridge does.
     pub fn add_vlan(&self, name: &str) -> Result<bool> {
-        let tagged = name.rsplit_once('.').and_then(|(parent, id)| Some((parent, id.parse::<u16>().ok()?)));
-        let Some((parent, id)) = tagged.filter(|(_, id)| (1..4095).contains(id)) else { return Ok(false) };
+        let Some((parent, id)) = vlan_of(name) else { return Ok(false) };
         let Some(parent) = self.link(parent)? else { return Ok(false) };
         let (draft, alias) = (self.draft(), self.vlan_alias());
         let made = self.route(name, |socket| {

@@ -50,6 +50,7 @@ pub mod store;
 pub mod text;
 
 pub use config::{AddressPool, Apart, DefaultBridge, LinkRate, NetworkConfig};
+pub use drivers::sublinks::parent_of;
 pub use error::{ErrorKind, NetworkError};
 pub use ipam::Kept;
 pub use local::Member;

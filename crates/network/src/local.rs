@@ -63,6 +63,15 @@ impl Networks {
         .map(drop)
     }
 
+    /// Refuses a parent link that this node neither has nor would make as a VLAN.
+    pub fn check_parent_link(&self, name: &str) -> Result<()> {
+        let base = crate::host::vlan_of(name).map_or(name, |(base, _)| base);
+        match self.host.link(name)?.is_some() || self.host.link(base)?.is_some() {
+            true => Ok(()),
+            false => Err(NetworkError::Invalid(format!("the network's parent link {name} does not exist"))),
+        }
+    }
+
     /// Removes the cluster networks that this node makes itself, except for these and those that a container
     /// still uses.
     pub fn retain_adopted(&self, keep: &[Network]) {

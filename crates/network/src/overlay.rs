@@ -83,6 +83,8 @@ struct Known {
     services: HashMap<String, Arc<Services>>,
     /// The tables of sandboxes. A table that is being written is not in here.
     tables: HashMap<String, SandboxTable>,
+    /// The addresses of this node's leaving tasks that are being stopped.
+    closed: BTreeSet<IpAddr>,
 }
 
 /// The links after the last change.
@@ -134,7 +136,20 @@ impl Overlay {
         if address(before.as_deref()) != address(state.as_ref()) {
             known.underlay_mtu = None;
         }
+        if !known.closed.is_empty() {
+            let leaving = state.as_ref().map(mesh::leaving_here).unwrap_or_default();
+            known.closed.retain(|address| leaving.contains(address));
+        }
         known.state = state.map(Arc::new);
+    }
+
+    /// Notes that the task with these addresses is being stopped. Returns whether that is news for the mesh.
+    fn close(&self, addresses: &[IpAddr]) -> bool {
+        let mut known = self.lock();
+        let leaving = known.state.as_deref().map(mesh::leaving_here).unwrap_or_default();
+        let before = known.closed.len();
+        known.closed.extend(addresses.iter().copied().filter(|address| leaving.contains(address)));
+        known.closed.len() > before
     }
 
     /// The last state from the cluster.
@@ -195,7 +210,8 @@ impl Overlay {
 
     /// The rules for the mesh.
     pub(crate) fn mesh_rules(&self) -> Option<MeshRules> {
-        mesh::rules(self.lock().state.as_ref()?)
+        let known = self.lock();
+        mesh::rules(known.state.as_ref()?, &known.closed)
     }
 }
 
@@ -314,6 +330,27 @@ impl Networks {
         };
         let ports = state.ingress.iter().flat_map(|ingress| &ingress.ports);
         ports.filter(|port| port.tasks.iter().chain(&port.leaving).any(leads_there)).cloned().collect()
+    }
+
+    /// Is called before a task with these addresses is stopped. Until then it takes what other nodes still send
+    /// to it through the mesh. From now on that is passed on.
+    pub fn close_in_mesh(&self, addresses: &[IpAddr]) -> Result<()> {
+        if !self.overlay.close(addresses) {
+            return Ok(());
+        }
+        self.follow_table()?;
+        // Datagrams stay with their target until it is forgotten.
+        let has_datagrams = |state: &Arc<OverlayState>| {
+            state
+                .ingress
+                .iter()
+                .flat_map(|ingress| &ingress.ports)
+                .any(|port| port.protocol == Transport::Udp && !port.leaving.is_empty())
+        };
+        if let Some(state) = self.overlay.state().filter(has_datagrams) {
+            mesh::forget_stale(&self.host, None, &state);
+        }
+        Ok(())
     }
 
     /// Whether the links of an overlay network exist. Waits for a running change first: it may not know about

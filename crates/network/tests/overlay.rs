@@ -512,6 +512,7 @@ fn what_an_entry_node_still_sends_to_a_node_without_tasks_is_served_elsewhere() 
     {
         let _server = serve(&c[2].netns, 80, "c13");
         told(&mut cluster, &[13], &[12]);
+        world.node(2).networks().close_in_mesh(&ips(12)).expect("closed");
         for _ in 0..10 {
             let (tcp, udp) = ask();
             assert_eq!(tcp.expect("TCP"), format!("c13 {CLIENT}"));
@@ -532,6 +533,31 @@ fn what_an_entry_node_still_sends_to_a_node_without_tasks_is_served_elsewhere() 
     for error in [tcp.expect_err("TCP"), udp.expect_err("UDP")] {
         assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused, "{error}");
     }
+}
+
+#[test]
+fn nodes_that_disagree_about_a_task_pass_nothing_in_a_circle() {
+    let (world, mut cluster, c) = three();
+    let _servers = [serve(&c[1].netns, 80, "c12"), serve(&c[2].netns, 80, "c13")];
+    cluster.backends = vec![12];
+    cluster.publish(&[Transport::Tcp]);
+    cluster.apply(&world);
+    // A task on node 3 takes over from the one on node 2. Node 3 itself is the last to learn it.
+    cluster.backends = vec![13];
+    cluster.publish(&[Transport::Tcp]);
+    cluster.ports[0].leaving = vec![IngressTask { node: Cluster::node_id(2), addresses: ips(12) }];
+    let all_answer = |task: &str| {
+        for n in 1..=3 {
+            let answer = inside(&world.client, || ask_tcp((node_address(n), 8080)));
+            assert_eq!(answer.expect("an answer"), format!("{task} {CLIENT}"), "at node {n}");
+        }
+    };
+    for n in 1..=2 {
+        world.node(n).networks().apply_overlay(cluster.state(n)).expect("apply");
+    }
+    all_answer("c12");
+    cluster.apply(&world);
+    all_answer("c13");
 }
 
 #[test]

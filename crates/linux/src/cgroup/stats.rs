@@ -110,6 +110,11 @@ pub(super) fn oom_kills(group: &Cgroup) -> u64 {
     flat(&text).get("oom_kill").copied().unwrap_or(0)
 }
 
+pub(super) fn refused_forks(group: &Cgroup) -> u64 {
+    let text = group.file("pids", "pids.events", "pids.events").unwrap_or_default();
+    flat(&text).get("max").copied().unwrap_or(0)
+}
+
 /// v1 reports memory kills on an eventfd (Documentation/admin-guide/cgroup-v1/memory.rst, 10), v2 by a change
 /// of memory.events.
 pub(super) fn oom_watch(group: &Cgroup) -> Result<OwnedFd, CgroupError> {

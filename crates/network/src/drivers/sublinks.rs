@@ -80,6 +80,12 @@ fn choice<T: Copy>(spec: &NetworkSpec, option: &str, what: &str, words: &[(&str,
         .ok_or_else(|| NetworkError::Invalid(format!("requested {what} '{given}' is not valid")))
 }
 
+/// The link of the node that a macvlan or ipvlan network names as its parent.
+pub fn parent_of(spec: &NetworkSpec) -> Option<&str> {
+    let is_sublink = matches!(spec.driver.as_str(), "macvlan" | "ipvlan") && has_parent(spec);
+    spec.options.get("parent").filter(|_| is_sublink).map(String::as_str)
+}
+
 fn has_parent(spec: &NetworkSpec) -> bool {
     spec.options.get("parent").is_some_and(|parent| !parent.is_empty())
 }

@@ -9,8 +9,8 @@
 //! translation.
 //!
 //! There is one address for each pair of nodes, not for each node. With only one, a client that uses the same
-//! port towards two entry nodes would get its answer through the wrong one. If the last task of a node was
-//! told to stop, the node passes late connections on to another node, as if they had entered there. The
+//! port towards two entry nodes would get its answer through the wrong one. Once the last task of a node
+//! is being stopped, the node passes late connections on to another node, as if they had entered there. The
 //! replies come back the same way.
 
 use super::plan::{Desired, Mesh, mesh_pools};
@@ -38,8 +38,15 @@ fn is_mark(mark: u32) -> bool {
     mark & 0xffff_0000 == MESH_MARK
 }
 
-/// The mesh's part of the node's nftables table.
-pub fn rules(state: &OverlayState) -> Option<MeshRules> {
+/// The addresses of this node's tasks that were told to stop but still run.
+pub fn leaving_here(state: &OverlayState) -> BTreeSet<IpAddr> {
+    let ports = state.ingress.iter().flat_map(|ingress| &ingress.ports);
+    let here = ports.flat_map(|port| &port.leaving).filter(|task| task.node == state.node_id);
+    here.flat_map(|task| task.addresses.iter().copied()).collect()
+}
+
+/// The mesh's part of the node's nftables table. `closed` are the addresses of tasks that are being stopped.
+pub fn rules(state: &OverlayState, closed: &BTreeSet<IpAddr>) -> Option<MeshRules> {
     let ingress = state.ingress.as_ref()?;
     let own = ingress.nodes.iter().find(|node| node.id == state.node_id)?;
     let others = || ingress.nodes.iter().filter(|node| node.id != own.id);
@@ -55,11 +62,16 @@ pub fn rules(state: &OverlayState) -> Option<MeshRules> {
             .filter(|(address, prefix)| IpFamily::of(*address) == prefix.family())
             .collect(),
         entries: pools.iter().flat_map(|pool| entries(*pool)).collect(),
-        ports: ingress.ports.iter().map(|port| port_rules(port, own, &ingress.nodes)).collect(),
+        ports: ingress.ports.iter().map(|port| port_rules(port, own, &ingress.nodes, closed)).collect(),
     })
 }
 
-fn port_rules(port: &IngressPort, own: &MeshNode, nodes: &[MeshNode]) -> MeshPortRules {
+fn port_rules(
+    port: &IngressPort,
+    own: &MeshNode,
+    nodes: &[MeshNode],
+    closed: &BTreeSet<IpAddr>,
+) -> MeshPortRules {
     let mut rules = MeshPortRules {
         protocol: port.protocol.number(),
         published: port.published,
@@ -93,7 +105,14 @@ fn port_rules(port: &IngressPort, own: &MeshNode, nodes: &[MeshNode]) -> MeshPor
         let mut local = targets(&here(&port.tasks), family);
         local.dedup();
         if local.is_empty() {
-            // The last task here was told to stop, but another node may not know it yet (or never will,
+            // The last task here was told to stop, and runs on until all nodes know that. The node of its
+            // successor may not know yet that this one serves. It would pass connections back, in a circle.
+            let has_moved = |ip: &IpAddr| port.tasks.iter().any(|task| task.addresses.contains(ip));
+            local = targets(&here(&port.leaving), family);
+            local.retain(|(ip, _)| !closed.contains(ip) && !has_moved(ip));
+        }
+        if local.is_empty() {
+            // The last task here is being stopped, but another node may not know it yet (or never will,
             // because its daemon is dead). Its connections are passed on to the nodes that have a task. If
             // there is none, they go to the task that still runs.
             local.clone_from(&entry);
@@ -219,8 +238,10 @@ fn gains(old: &MeshRules, new: &MeshRules) -> bool {
 /// and TCP would hang. A TCP connection to a task that was told to stop continues until the task has ended. Datagrams that
 /// were sent before their port was published are remembered as not translated; that goes, too.
 pub fn forget_stale(host: &Host, old: Option<&OverlayState>, state: &OverlayState) {
-    let Some(rules) = rules(state) else { return };
-    let old = old.and_then(self::rules);
+    // Tasks that were told to stop count as closed, so that datagrams look for their target again.
+    let rules_of = |state: &OverlayState| rules(state, &leaving_here(state));
+    let Some(rules) = rules_of(state) else { return };
+    let old = old.and_then(rules_of);
     if !loses(old.as_ref(), &rules) && !old.as_ref().is_some_and(|old| gains(old, &rules)) {
         return;
     }
