@@ -61,7 +61,16 @@ fn forms(nodes: &Nodes) {
         &ok(nodes, "next --from 2027-10-30T12:00:00Z -n 2 night"),
         &["10-31 02:30:00 CEST", "once", "11-01 02:30:00 CET"],
     );
-    has(&ok(nodes, "next --from 2027-01-01 -n 1 -s '0 0 * * 5L'"), &["Fri 2027-01-29"]);
+    for (days, count, last) in [
+        ("* * 5L", 1, "Fri 2027-01-29"),
+        ("16W * *", 1, "Fri 2027-01-15"),
+        ("* * 1#2", 1, "Mon 2027-01-11"),
+        // Either day counts, unless one of the fields begins with a star.
+        ("13 * 1", 3, "Wed 2027-01-13"),
+        ("*/2 * 1", 2, "Mon 2027-01-25"),
+    ] {
+        has(&ok(nodes, &format!("next --from 2027-01-01 -n {count} -s '0 0 {days}'")), &[last]);
+    }
 }
 
 fn refusals(nodes: &Nodes) {

@@ -3,12 +3,14 @@
 //!
 //! | module | what it holds |
 //! |---|---|
+//! | `lines` | the text of a snapshot, in lines that are read on all processors |
 //! | [`log`] | the log, the vote and the commit mark in one redb file, which one thread writes in groups |
 //! | [`machine`] | the planner's state in memory, its snapshots on disk |
 //! | [`network`] | calls to the other managers |
 //! | [`novice`] | a manager that starts without a log, and may not vote yet |
 //! | [`store`] | all of that as a [`crate::store::Backend`] |
 
+mod lines;
 pub mod log;
 pub mod machine;
 pub mod network;

@@ -139,7 +139,7 @@ words! {
     Running = "running",
     /// Only people start runs.
     Paused = "paused",
-    /// Its service has 0 replicas, so nothing starts.
+    /// Its service is stopped, so nothing starts.
     Stopped = "stopped",
 }
 

@@ -28,6 +28,9 @@ pub struct Node {
     pub updated_at: Option<Time>,
     /// The operator's specification.
     pub spec: NodeSpec,
+    /// The specification before the operator's last change.
+    #[serde(rename = "GantryPreviousSpec", skip_serializing_if = "Option::is_none")]
+    pub previous_spec: Option<Box<NodeSpec>>,
     /// The node's own description.
     pub description: NodeDescription,
     /// The state that the managers observe.
@@ -76,7 +79,18 @@ impl fmt::Display for Maintenance {
 /// The label of nodes that take tasks only when the others are full, and are emptied first.
 const RESERVE_LABEL: &str = "gantry.reserve";
 
+/// Stands in [`EngineDescription::addresses`] for the node's address in the cluster.
+pub const ANY_ADDRESS: &str = "0.0.0.0";
+
 impl Node {
+    /// Where clients reach its API and its panel.
+    pub fn addresses(&self) -> impl Iterator<Item = String> {
+        let own = &self.status.addr;
+        let own = if own.contains(':') { format!("://[{own}]:") } else { format!("://{own}:") };
+        let any = format!("://{ANY_ADDRESS}:");
+        self.description.engine.addresses.iter().map(move |address| address.replacen(&any, &own, 1))
+    }
+
     /// Whether it belongs to the reserve.
     pub fn is_reserve(&self) -> bool {
         self.spec.labels.get(RESERVE_LABEL).is_some_and(|value| value != "false")
@@ -220,6 +234,13 @@ pub struct EngineDescription {
     /// Whether its release can hand over sockets and state.
     #[serde(rename = "GantryHandover", skip_serializing_if = "crate::is_zero")]
     pub knows_handover: bool,
+    /// Where it serves its API (`unix://PATH`, `tcp://HOST:PORT`) and its panel (`https://HOST:PORT`).
+    #[serde(
+        rename = "GantryAddresses",
+        deserialize_with = "nullable",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    pub addresses: Vec<String>,
 }
 
 /// A plug-in of a node's engine.

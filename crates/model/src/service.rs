@@ -173,7 +173,16 @@ impl ServiceSpec {
     pub fn ports(&self) -> &[PortConfig] {
         self.endpoint_spec.as_ref().map(|spec| spec.ports.as_slice()).unwrap_or_default()
     }
+
+    /// Whether it is to have no containers: it has 0 replicas, or the constraint [`NOWHERE`].
+    pub fn is_stopped(&self) -> bool {
+        self.mode == (ServiceMode::Replicated { replicas: 0 })
+            || self.task_template.placement.constraints.iter().any(|constraint| constraint == NOWHERE)
+    }
 }
+
+/// A constraint that no node meets. It stops a global service, which has no number of replicas.
+pub const NOWHERE: &str = "node.id==(stopped)";
 
 /// The specification of a task.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -206,6 +215,9 @@ pub struct TaskSpec {
     /// To whom its tasks belong; empty if to nobody. The managers set this from the label `gantry.owner`.
     #[serde(rename = "GantryOwner", deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub owner: String,
+    /// The most containers that a task of an owner's function has at a time; 0 for other tasks. The managers set this.
+    #[serde(rename = "GantryCalls", skip_serializing_if = "is_zero")]
+    pub calls: u16,
     /// A counter. Changing it replaces all tasks.
     #[serde(deserialize_with = "nullable")]
     pub force_update: u64,

@@ -7,7 +7,7 @@ pub use names::Names;
 use crate::numbers::Numbers;
 use crate::object::ClusterNetwork;
 use crate::subnet::{AddressSet, address_of};
-use crate::table::{Handle, Keyed, Table};
+use crate::table::{Filling, Handle, Keyed, Table};
 use crate::team::{Accounts, yields};
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::job::{self, JobSpec, Run};
@@ -15,6 +15,7 @@ use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service};
 use gantry_model::task::{Task, TaskState};
+use names::NewNames;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -358,9 +359,25 @@ impl Indexes {
 
     /// Updates the indexes after a change to a service.
     pub fn service(&mut self, index: u64, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
+        self.service_uses(handle, old, new);
+        if let Some(old) = old {
+            if new.is_none_or(|new| new.spec.name != old.spec.name) {
+                self.service_names.remove(&old.spec.name, &old.id);
+            }
+            self.touch_service(index, old.id.as_str());
+        }
+        if let Some(new) = new {
+            if old.is_none_or(|old| new.spec.name != old.spec.name) {
+                self.service_names.insert(&new.spec.name, &new.id);
+            }
+            self.touch_service(index, new.id.as_str());
+        }
+    }
+
+    /// Updates the indexes in which only some services are.
+    fn service_uses(&mut self, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
         move_between(&mut self.standing, handle, old, new, |service| !job::is_transient(&service.spec));
-        let after =
-            |service: &Service| JobSpec::of(&service.spec).into_iter().flatten().flat_map(|job| job.after);
+        let after = |service: &Service| JobSpec::followed_by(&service.spec).into_iter();
         self.service_ports(old, new);
         self.accounts.service(old, new);
         // New addresses are marked first, so that an address which stays in use is never free in between.
@@ -370,18 +387,10 @@ impl Indexes {
             }
         }
         if let Some(old) = old {
-            if new.is_none_or(|new| new.spec.name != old.spec.name) {
-                self.service_names.remove(&old.spec.name, &old.id);
-            }
             after(old).for_each(|other| self.followers.remove(&other.job, &old.id));
-            self.touch_service(index, old.id.as_str());
         }
         if let Some(new) = new {
-            if old.is_none_or(|old| new.spec.name != old.spec.name) {
-                self.service_names.insert(&new.spec.name, &new.id);
-            }
             after(new).for_each(|other| self.followers.insert(&other.job, &new.id));
-            self.touch_service(index, new.id.as_str());
         }
     }
 
@@ -507,6 +516,28 @@ impl Indexes {
         if self.by_service.get(service).is_some_and(|group| group.tasks.is_empty() && group.runs.is_empty()) {
             self.by_service.remove(service);
         }
+    }
+}
+
+/// The indexes of the services of a snapshot. Those that have an entry for each service are made at once.
+#[derive(Default)]
+pub(crate) struct NewIndexes {
+    groups: Filling<TaskGroup>,
+    names: NewNames,
+    others: Indexes,
+}
+
+impl NewIndexes {
+    /// Does what [`Indexes::service`] does for a new service.
+    pub fn service(&mut self, index: u64, handle: Handle, service: &Service) {
+        let key = service.id.as_str().to_owned();
+        self.groups.push(Arc::new(TaskGroup { key, touched: index, ..TaskGroup::default() }));
+        self.names.push(&service.spec.name, &service.id);
+        self.others.service_uses(handle, None, Some(service));
+    }
+
+    pub fn finish(self) -> Indexes {
+        Indexes { by_service: self.groups.finish().0, service_names: self.names.finish(), ..self.others }
     }
 }
 

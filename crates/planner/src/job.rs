@@ -130,7 +130,7 @@ impl<'s> Job<'s> {
     fn obstacle(&self, state: &State) -> Option<String> {
         let busy = self.busy(state);
         match busy.first() {
-            _ if self.spec.is_stopped() => Some("the service has 0 replicas".to_owned()),
+            _ if self.spec.is_stopped() => Some("the service is stopped".to_owned()),
             Some(run) if self.spec.overlap == Overlap::Skip => {
                 Some(format!("run {} has not ended", run.number))
             }

@@ -6,6 +6,8 @@
 
 mod snapshot;
 
+pub use snapshot::{Part, Reader};
+
 use crate::change::{Change, Expect, Refusal, Refused};
 use crate::index::{Addresses, Indexes, NodeLoad};
 use crate::numbers::Numbers;

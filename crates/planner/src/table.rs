@@ -273,6 +273,50 @@ impl<T: Keyed> FromIterator<T> for Table<T> {
     }
 }
 
+/// The objects of a new table. If very many are put in one by one between other work, each finds its bucket outside the
+/// processor's cache.
+pub(crate) struct Filling<T>(Vec<(Hash, Arc<T>)>);
+
+impl<T> Default for Filling<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T: Keyed> Filling<T> {
+    /// Adds an object. Returns the handle that it will have.
+    pub fn push(&mut self, object: Arc<T>) -> Handle {
+        self.0.push((Hash::of(object.key()), object));
+        Handle::try_from(self.0.len() - 1).unwrap_or(Handle::MAX)
+    }
+
+    /// The table, and the objects that are not in it because an earlier one has their key.
+    pub fn finish(self) -> (Table<T>, Vec<Arc<T>>) {
+        let (mut table, mut repeated) = (Table::<T>::default(), Vec::new());
+        while table.bucket_count as usize * LOAD < self.0.len() {
+            table.bucket_count *= GROWTH;
+        }
+        let mut buckets: Vec<Vec<(u32, Handle)>> = vec![Vec::new(); table.bucket_count as usize];
+        for (handle, (hash, object)) in (0..).zip(self.0) {
+            let bucket = &mut buckets[hash.bucket(table.bucket_count) as usize];
+            let has_key = |other| table.at(other).is_some_and(|other| other.key() == object.key());
+            if bucket.iter().any(|(tag, other)| *tag == hash.tag() && has_key(*other)) {
+                table.free.insert(handle);
+                repeated.push(object);
+            } else {
+                bucket.push((hash.tag(), handle));
+                table.objects.set(handle, object);
+                table.len += 1;
+            }
+            table.end = handle + 1;
+        }
+        for (number, bucket) in (0..).zip(buckets).filter(|(_, bucket)| !bucket.is_empty()) {
+            table.buckets.set(number, Arc::new(bucket));
+        }
+        (table, repeated)
+    }
+}
+
 /// The hash of a key. Its upper half selects the bucket, and its lower half identifies the key there.
 #[derive(Clone, Copy)]
 struct Hash(u64);
@@ -340,6 +384,23 @@ mod tests {
             assert_eq!(table.len(), map.len());
             let sorted: Vec<(String, u32)> = table.sorted().iter().map(|t| (t.0.clone(), t.1)).collect();
             assert_eq!(sorted, map.into_iter().collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_table_that_is_filled_at_once_is_like_any_other() {
+        let thing = |number: u32| Thing(format!("k{number}"), number);
+        for count in [1, 15, 16, 17, 5000] {
+            let mut filling = Filling::default();
+            (0..count).for_each(|number| assert_eq!(filling.push(Arc::new(thing(number))), number));
+            filling.push(Arc::new(Thing("k0".into(), 7)));
+            let (mut table, repeated) = filling.finish();
+            assert_eq!(repeated, [Arc::new(Thing("k0".into(), 7))]);
+            for number in count..count * 5 {
+                assert_eq!(table.put(Arc::new(thing(number))), (number, None));
+            }
+            assert!((0..count * 5).all(|number| table.handle(&thing(number).0) == Some(number)));
+            assert_eq!(table, (0..count * 5).map(thing).collect());
         }
     }
 

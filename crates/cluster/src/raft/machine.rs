@@ -1,13 +1,13 @@
 //! The state machine: the planner's [`State`] in memory, readable at any time, and snapshots in one file.
 
-use super::{Applied, Types};
+use super::{Applied, Types, lines};
 use crate::error::{Error, Result};
 use crate::format;
 use crate::identity::files;
 use crate::identity::vault::Vault;
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
-use gantry_planner::state::State;
+use gantry_planner::state::{Reader, State};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, StoredMembershipOf};
@@ -34,12 +34,12 @@ const STATE: &[u8] = br#","state":"#;
 /// Compression level of zstd. Snapshots are written often and read rarely.
 const COMPRESSION: i32 = 3;
 
-/// The content of a snapshot's file: compressed JSON.
+/// The content of a snapshot's file: compressed JSON, in [`lines`].
 #[derive(Serialize, Deserialize)]
-struct SnapshotFile {
+struct SnapshotFile<S = State> {
     format: u32,
     meta: SnapshotMeta,
-    state: State,
+    state: S,
 }
 
 /// The state machine. Clones share everything.
@@ -83,7 +83,7 @@ impl Disk {
         files::replace(&self.file, &sealed).map_err(io::Error::other)
     }
 
-    /// Reads the snapshot, if there is one, for recovery.
+    /// Reads the snapshot, if there is one.
     pub fn read(&self) -> Result<Option<(SnapshotMeta, State)>> {
         let read = || self.load()?.map(|bytes| decode(&bytes)).transpose();
         let file = read().map_err(|e: io::Error| {
@@ -107,16 +107,21 @@ struct Position {
 }
 
 impl Machine {
-    /// An empty machine with its snapshot on this disk. openraft fills it.
-    pub fn new(disk: Disk) -> Self {
-        Self {
+    /// A machine with the snapshot of this disk. openraft would install that itself, and so write it once more. Blocks.
+    pub fn open(disk: Disk) -> Result<Self> {
+        let saved = disk.read()?;
+        let machine = Self {
             shared: Arc::new(Shared {
                 state: RwLock::default(),
                 applied: watch::Sender::new(0),
                 position: Mutex::default(),
                 disk,
             }),
+        };
+        if let Some((meta, state)) = saved {
+            machine.take(&meta, state);
         }
+        Ok(machine)
     }
 
     /// The present state.
@@ -178,15 +183,17 @@ fn format_of(state: &State) -> u32 {
 fn encode(meta: SnapshotMeta, state: State) -> io::Result<Bytes> {
     // JSON comes in pieces of a few bytes, and each call of the encoder costs more than that.
     let mut encoder = io::BufWriter::new(zstd::Encoder::new(Vec::new(), COMPRESSION)?);
-    serde_json::to_writer(&mut encoder, &SnapshotFile { format: format_of(&state), meta, state })?;
+    lines::write(&mut encoder, &SnapshotFile { format: format_of(&state), meta, state })?;
     Ok(encoder.into_inner()?.finish()?.into())
 }
 
 fn decode(bytes: &[u8]) -> io::Result<SnapshotFile> {
     // This refuses a newer format.
     decode_meta(bytes)?;
-    // From memory, JSON is read several times as fast as from a stream. The text is much smaller than its objects.
-    Ok(serde_json::from_slice(&zstd::decode_all(bytes)?)?)
+    let text =
+        io::BufReader::with_capacity(zstd::zstd_safe::DCtx::out_size(), zstd::Decoder::with_buffer(bytes)?);
+    let file = lines::read(text, |file: &mut SnapshotFile<Reader>, part| file.state.add(part))?;
+    Ok(SnapshotFile { format: file.format, meta: file.meta, state: file.state.finish() })
 }
 
 /// Reads only what stands before the state, which may be very large.

@@ -53,7 +53,8 @@ impl Embedded {
             Ok((Novice::open(&own, log.is_blank())?, log))
         })
         .await?;
-        let machine = Machine::new(Disk::new(folder, vault.clone()));
+        let disk = Disk::new(folder, vault.clone());
+        let machine = blocking(move || Machine::open(disk)).await?;
         let config = openraft::Config { enable_elect: !novice.is_waiting(), ..raft_config(&timing) };
         let config = config.validate().map_err(|e| Error::trouble("configure Raft", &e))?;
         let (size, entries, network) = (log.size(), log.entries(), Network::new(dialer, generation));

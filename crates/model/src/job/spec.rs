@@ -111,7 +111,7 @@ pub struct JobSpec {
     pub timeout: Duration,
     /// A job takes the room of those with a lower number.
     pub priority: i32,
-    /// The shards of a run. Empty if there is one for each node, or if the service has 0 replicas.
+    /// The shards of a run. Empty if there is one for each node, or if the service is stopped.
     pub shards: Vec<Shard>,
     /// Whether a run has a shard for each node.
     pub each_node: bool,
@@ -169,10 +169,21 @@ impl JobSpec {
             spec.deadline = if spec.missed == Missed::Drop { PUNCTUAL } else { DAY };
         }
         spec.follow(service.mode)?;
+        if service.is_stopped() {
+            (spec.shards, spec.each_node) = (Vec::new(), false);
+        }
         Ok(Some(spec))
     }
 
-    /// Whether the service has 0 replicas, so that nothing runs.
+    /// The jobs that a service's job follows. Most follow none, and then the other labels are not read.
+    pub fn followed_by(service: &ServiceSpec) -> Vec<Dependency> {
+        if !all_labels(service).any(|(key, _)| key.strip_prefix(PREFIX) == Some("after")) {
+            return Vec::new();
+        }
+        Self::of(service).ok().flatten().map(|job| job.after).unwrap_or_default()
+    }
+
+    /// Whether the service is stopped ([`ServiceSpec::is_stopped`]), so that nothing runs.
     pub fn is_stopped(&self) -> bool {
         self.shards.is_empty() && !self.each_node
     }

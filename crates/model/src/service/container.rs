@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The container of a task.
+// Large parts that few services have are boxed: a manager may hold a hundred thousand of these.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerSpec {
@@ -40,7 +41,7 @@ pub struct ContainerSpec {
     pub groups: Vec<String>,
     /// Security options.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub privileges: Option<Privileges>,
+    pub privileges: Option<Box<Privileges>>,
     /// Whether it gets a pseudo-terminal.
     #[serde(rename = "TTY", deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
     pub tty: bool,
@@ -126,10 +127,26 @@ pub struct ContainerSpec {
     pub ready_ports: Vec<u16>,
     /// What Docker's services can't do (only in Gantry).
     #[serde(rename = "GantryHostConfig", skip_serializing_if = "Option::is_none")]
-    pub host: Option<HostOptions>,
+    pub host: Option<Box<HostOptions>>,
     /// Programs that run in the container after its start and before its end (only in Gantry).
     #[serde(rename = "GantryHooks", skip_serializing_if = "Option::is_none")]
     pub hooks: Option<Hooks>,
+}
+
+impl ContainerSpec {
+    /// The names or ids of the images that it mounts.
+    pub fn mounted_images(&self) -> impl Iterator<Item = &str> {
+        self.mounts.iter().filter(|mount| mount.r#type == "image").map(|mount| mount.source.as_str())
+    }
+
+    /// Whether a container of some slot gets this name.
+    pub fn may_be_called(&self, name: &str) -> bool {
+        let Some((before, after)) = self.container_name.split_once("{{.Task.Slot}}") else {
+            return self.container_name == name;
+        };
+        let slot = name.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
+        slot.is_some_and(|slot| slot.parse::<u64>().is_ok())
+    }
 }
 
 /// Security options of a task.

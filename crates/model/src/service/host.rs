@@ -75,10 +75,19 @@ const SERVICE: &str = "service:";
 impl HostOptions {
     /// The names of services of which a container must run on the same node.
     pub fn companions(&self) -> impl Iterator<Item = &str> {
+        self.shared_with(SERVICE)
+    }
+
+    /// The names or ids of containers that must be on the same node.
+    pub fn containers(&self) -> impl Iterator<Item = &str> {
+        self.shared_with("container:")
+    }
+
+    fn shared_with(&self, kind: &'static str) -> impl Iterator<Item = &str> {
         let modes = [&self.network_mode, &self.ipc_mode, &self.pid_mode];
         let mounts =
             self.volumes_from.iter().map(|text| text.trim_end_matches(":ro").trim_end_matches(":rw"));
-        modes.into_iter().map(String::as_str).chain(mounts).filter_map(|text| text.strip_prefix(SERVICE))
+        modes.into_iter().map(String::as_str).chain(mounts).filter_map(move |text| text.strip_prefix(kind))
     }
 
     /// The same options with containers in place of services. `container` knows the one of a service.

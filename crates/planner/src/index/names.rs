@@ -1,7 +1,8 @@
 //! Services by a name. A change costs the same among ten names as among a hundred thousand.
 
-use crate::table::{Keyed, Table};
+use crate::table::{Filling, Keyed, Table};
 use gantry_model::id::ServiceId;
+use std::sync::Arc;
 
 /// Services by a name, without regard to its case.
 #[derive(Debug, Clone, Default)]
@@ -17,6 +18,25 @@ struct Entry {
 impl Keyed for Entry {
     fn key(&self) -> &str {
         &self.name
+    }
+}
+
+/// The entries of new [`Names`].
+#[derive(Default)]
+pub(super) struct NewNames(Filling<Entry>);
+
+impl NewNames {
+    pub fn push(&mut self, name: &str, service: &ServiceId) {
+        self.0.push(Arc::new(Entry { name: name.to_ascii_lowercase(), services: vec![service.clone()] }));
+    }
+
+    pub fn finish(self) -> Names {
+        let (table, repeated) = self.0.finish();
+        let mut names = Names(table);
+        for entry in repeated {
+            entry.services.iter().for_each(|service| names.insert(&entry.name, service));
+        }
+        names
     }
 }
 

@@ -91,10 +91,10 @@ fn skip_owed(draft: &mut Draft<'_>, job: &Job<'_>, next: Option<Timestamp>) {
 fn request(draft: &mut Draft<'_>, job: &Job<'_>, shape: impl FnOnce(Run) -> Run) -> Result<RunId, Invalid> {
     if let Some(why) = job.obstacle(&draft.state) {
         let name = &job.service.spec.name;
-        let hint = if job.spec.is_stopped() {
-            format!("service scale {name}=1")
-        } else {
-            format!("job stop {name}")
+        let hint = match (job.spec.is_stopped(), job.service.spec.mode.is_by_node()) {
+            (true, true) => "compose start".to_owned(),
+            (true, false) => format!("service scale {name}=1"),
+            (false, _) => format!("job stop {name}"),
         };
         return Err(Invalid::Precondition(format!("job {name} can't run now: {why} (see: gantry {hint})")));
     }

@@ -48,7 +48,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, job: &Job<'_>, mut run: Run) {
         return;
     };
     if job.spec.is_stopped() && run.state == RunState::Running {
-        (run.state, run.reason) = (RunState::Stopping, "the service has 0 replicas".to_owned());
+        (run.state, run.reason) = (RunState::Stopping, "the service is stopped".to_owned());
     }
     let has_begun = has_begun(&draft.state, &run);
     let mut going = Going { draft, job, constraints, run, has_begun };

@@ -160,7 +160,7 @@ fn company(task: &Task) -> Vec<String> {
 }
 
 fn host_options(task: &Task) -> impl Iterator<Item = &HostOptions> {
-    task.spec.container_spec.iter().filter_map(|container| container.host.as_ref())
+    task.spec.container_spec.iter().filter_map(|container| container.host.as_deref())
 }
 
 /// Plug-ins that the task's mounts, log driver and networks name, without those that every engine has.

@@ -16,7 +16,7 @@ use crate::index::{is_live, is_placed};
 use crate::validate::is_spread;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::service::Placement;
-use gantry_model::task::TaskState;
+use gantry_model::task::{Task, TaskState};
 use gantry_model::time::Time;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -199,11 +199,20 @@ fn has_room(needs: &Requirements, history: &History, draft: &Draft<'_>, field: &
         && (!needs.has_ports() || Filter::HostPorts.passes(needs, Seen::new(&draft.state, node)))
 }
 
+/// Whether a failed task lacked something of its node, such as a container or a port, so that the next one would fail there, too.
+/// A task with a volume is not driven from its data so soon.
+fn was_refused(task: &Task) -> bool {
+    let mut mounts = task.spec.container_spec.iter().flat_map(|container| &container.mounts);
+    (task.status.state == TaskState::Rejected || task.running_at.is_none() && !task.host_ports.is_empty())
+        && !mounts.any(|mount| matches!(mount.r#type.as_str(), "" | "volume"))
+}
+
 impl History {
     fn of(draft: &Draft<'_>, field: &Field, service: &ServiceId) -> Self {
         let recently = |ended: Time| ended.after(RECENT) > draft.now;
         let mut history =
             Self { tasks: vec![0; field.nodes.len()], elsewhere: HashMap::new(), troubled: HashSet::new() };
+        let version = draft.state.service(service).map(|service| service.spec_version);
         let mut failures: HashMap<usize, u32> = HashMap::new();
         for task in draft.state.tasks_of_service(service).filter(|task| is_placed(task)) {
             let live = is_live(task);
@@ -214,6 +223,9 @@ impl History {
             }
             match field.place_of(&task.node_id) {
                 Some(place) if live => history.tasks[place] += 1,
+                Some(place) if Some(task.spec_version) == version && was_refused(task) => {
+                    history.troubled.insert(place);
+                }
                 Some(place) => *failures.entry(place).or_default() += 1,
                 None if live => *history.elsewhere.entry(task.node_id.clone()).or_default() += 1,
                 None => {}

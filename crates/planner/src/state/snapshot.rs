@@ -1,18 +1,21 @@
 //! A snapshot: the state as it is saved and sent.
 
 use super::State;
+use crate::index::{Indexes, NewIndexes};
 use crate::object::{ClusterNetwork, ClusterRecord, Object};
-use crate::table::{Keyed, Table};
+use crate::table::{Filling, Keyed, Table};
 use gantry_model::job::{JobRecord, Run};
 use gantry_model::node::Node;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::Service;
 use gantry_model::task::Task;
 use gantry_rights::record::Entry;
+use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
-/// The form of the state in a snapshot: the sorted objects, without the indexes.
+/// The form of the state in a snapshot: the sorted objects, without the indexes. A reader of parts needs the lists
+/// last, and nodes before tasks.
 #[derive(Serialize)]
 struct Outgoing<'s> {
     index: u64,
@@ -31,9 +34,11 @@ struct Outgoing<'s> {
     rights: Vec<&'s Entry>,
 }
 
-#[derive(Deserialize)]
-struct Incoming {
-    index: u64,
+/// The state in a snapshot, or some of its objects. A large snapshot is read in many parts, on several threads.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Part {
+    index: Option<u64>,
     cluster: Option<ClusterRecord>,
     nodes: Vec<Node>,
     services: Vec<Shared<Service>>,
@@ -41,11 +46,8 @@ struct Incoming {
     networks: Vec<ClusterNetwork>,
     secrets: Vec<Secret>,
     configs: Vec<Config>,
-    #[serde(default)]
     jobs: Vec<Shared<JobRecord>>,
-    #[serde(default)]
     runs: Vec<Run>,
-    #[serde(default)]
     rights: Vec<Entry>,
 }
 
@@ -83,39 +85,74 @@ impl Serialize for State {
 
 impl<'de> Deserialize<'de> for State {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let read = Incoming::deserialize(from)?;
+        Reader::deserialize(from).map(Reader::finish)
+    }
+}
+
+/// Makes a state from the parts of a snapshot. It is itself read from the first part.
+#[derive(Default)]
+pub struct Reader {
+    index: u64,
+    services: Filling<Service>,
+    jobs: Filling<JobRecord>,
+    indexes: NewIndexes,
+    /// The parts so far, without their services and jobs.
+    rest: Vec<Part>,
+}
+
+impl<'de> Deserialize<'de> for Reader {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let first = Part::deserialize(from)?;
+        let index = first.index.ok_or_else(|| D::Error::missing_field("index"))?;
+        let mut reader = Self { index, ..Self::default() };
+        reader.add(first);
+        Ok(reader)
+    }
+}
+
+impl Reader {
+    /// Takes the next part.
+    pub fn add(&mut self, mut part: Part) {
+        for Shared(service) in std::mem::take(&mut part.services) {
+            let handle = self.services.push(Arc::clone(&service));
+            self.indexes.service(self.index, handle, &service);
+        }
+        for Shared(job) in std::mem::take(&mut part.jobs) {
+            self.jobs.push(job);
+        }
+        self.rest.push(part);
+    }
+
+    /// The state with all parts.
+    pub fn finish(self) -> State {
+        let index = self.index;
         let mut state = State {
-            index: read.index,
-            cluster: read.cluster.map(Arc::new),
-            secrets: read.secrets.into_iter().collect(),
-            rights: read.rights.into_iter().collect(),
+            index,
+            services: self.services.finish().0,
+            jobs: self.jobs.finish().0,
+            indexes: Indexes { data_touched: index, nodes_touched: index, ..self.indexes.finish() },
             ..State::default()
         };
-        state.indexes.data_touched = read.index;
-        for config in read.configs {
-            state.insert(read.index, Object::Config(Box::new(config)));
+        // A record may have outlived its service. The planner finds it by its group.
+        for job in state.jobs.iter() {
+            if !state.indexes.by_service.contains(job.id.as_str()) {
+                state.indexes.touch_service(index, job.id.as_str());
+            }
         }
-        for node in read.nodes {
-            state.insert(read.index, Object::Node(Box::new(node)));
+        for part in self.rest {
+            state.cluster = part.cluster.map(Arc::new).or(state.cluster);
+            let objects = (part.secrets.into_iter().map(Box::new).map(Object::Secret))
+                .chain(part.rights.into_iter().map(Box::new).map(Object::Right))
+                .chain(part.configs.into_iter().map(Box::new).map(Object::Config))
+                .chain(part.nodes.into_iter().map(Box::new).map(Object::Node))
+                .chain(part.networks.into_iter().map(Box::new).map(Object::Network))
+                .chain(part.runs.into_iter().map(Box::new).map(Object::Run));
+            objects.for_each(|object| state.insert(index, object));
+            for mut task in part.tasks {
+                state.share_template(&mut task);
+                state.put_task(index, task);
+            }
         }
-        state.indexes.nodes_touched = read.index;
-        for network in read.networks {
-            state.indexes.network(read.index, None, Some(&network));
-            state.networks.insert(Arc::new(network));
-        }
-        for Shared(service) in read.services {
-            state.put_service(read.index, service);
-        }
-        for Shared(job) in read.jobs {
-            state.put_job(read.index, job);
-        }
-        for run in read.runs {
-            state.insert(read.index, Object::Run(Box::new(run)));
-        }
-        for mut task in read.tasks {
-            state.share_template(&mut task);
-            state.put_task(read.index, task);
-        }
-        Ok(state)
+        state
     }
 }

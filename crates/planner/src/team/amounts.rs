@@ -76,15 +76,19 @@ impl Amounts {
         spec.reserved().map_or_else(Self::default, |has| Self::new(has.nano_cpus, has.memory_bytes))
     }
 
-    /// What a task counts in a quota: its limits or its reservations, whichever is more.
+    /// What a task counts in a quota: its limits or its reservations, whichever is more. The limits of a function hold for
+    /// each call.
     pub fn cost(spec: &TaskSpec) -> Self {
         let limits = spec.resources.limits.as_ref();
-        let mut most = limits.map_or_else(Self::default, |has| Self::new(has.nano_cpus, has.memory_bytes));
+        let one = limits.map_or_else(Self::default, |has| Self::new(has.nano_cpus, has.memory_bytes));
+        let calls = i128::from(spec.calls.max(1));
+        let mut most = one * calls;
         let options = spec.container_spec.iter().flat_map(|container| &container.host);
         let layer =
             options.flat_map(|host| host.storage_opt.values()).filter_map(|text| size::parse(text).ok());
+        let layers = layer.map(|size| i128::from(size) * calls);
         most.0[Resource::Storage as usize] =
-            layer.chain(volumes(spec).filter_map(size_of)).map(i128::from).sum();
+            layers.chain(volumes(spec).filter_map(size_of).map(i128::from)).sum();
         let room = Self::room(spec);
         Self::by(|resource| most[resource].max(room[resource]))
     }

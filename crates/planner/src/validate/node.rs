@@ -15,7 +15,9 @@ pub fn node_update(state: &State, node: &Node, read: Version, wanted: NodeSpec) 
     if demoted && managers(state).all(|id| id == node.id) {
         return Err(Invalid::Precondition("attempting to demote the last manager of the swarm".to_owned()));
     }
-    Ok(Node { spec: wanted, ..node.clone() })
+    let previous_spec =
+        if wanted == node.spec { node.previous_spec.clone() } else { Some(Box::new(node.spec.clone())) };
+    Ok(Node { spec: wanted, previous_spec, ..node.clone() })
 }
 
 fn managers(state: &State) -> impl Iterator<Item = NodeId> {

@@ -36,6 +36,10 @@ pub fn service_spec(
     job::check(state, &mut wanted)?;
     crate::class::resolve(state, &mut wanted)?;
     wanted.task_template.owner = named_owner(&wanted).or_else(spec)?;
+    let function =
+        Function::of_spec(&wanted).ok().flatten().filter(|_| !wanted.task_template.owner.is_empty());
+    let calls = function.map_or(0, |function| function.at_once + function.warm);
+    wanted.task_template.calls = u16::try_from(calls).unwrap_or(u16::MAX);
     handover::check(state, &mut wanted)?;
     // The networks stay where the client gave them, beside the template or in it, because it looks for them
     // there.
@@ -46,6 +50,7 @@ pub fn service_spec(
     forget_other_image(&mut wanted, existing);
     check_template(state, &mut wanted.task_template)?;
     check_templates(&wanted)?;
+    check_single(&wanted)?;
     check_update(wanted.update_config.as_ref())?;
     check_update(wanted.rollback_config.as_ref())?;
     if let Some(endpoint) = &mut wanted.endpoint_spec {
@@ -55,6 +60,21 @@ pub fn service_spec(
     check_mesh_reaches(&wanted)?;
     team::admit(state, &wanted, existing)?;
     Ok(wanted)
+}
+
+/// A fixed address or name is that of one container. The others would wait for it for ever, or take it away.
+fn check_single(wanted: &ServiceSpec) -> Result<(), Invalid> {
+    let ServiceMode::Replicated { replicas: replicas @ 2.. } = wanted.mode else { return Ok(()) };
+    let template = &wanted.task_template;
+    let addresses = template.networks.iter().flat_map(|network| &network.addresses);
+    let names = template.container_spec.iter().map(|container| &container.container_name);
+    let names = names.filter(|name| !name.is_empty() && !name.contains("{{"));
+    match addresses.map(|address| ("address", address)).chain(names.map(|name| ("name", name))).next() {
+        Some((what, one)) => {
+            spec(format!("{replicas} containers can't have the one {what} {one}: remove it, or scale to 1"))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Who changes only the name of a service's image means another image. Clients send the rest as it was, also the id that
