@@ -2,7 +2,10 @@
 
 use crate::Bench;
 use crate::project::Project;
+use acceptance::made_registry::{Layer, MadeRegistry};
 use acceptance::nodes::IMAGE;
+use acceptance::programs::Programs;
+use acceptance::random::Random;
 use acceptance::suite::Case;
 use acceptance::wait;
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,6 +16,10 @@ use std::time::Duration;
 pub const CASES: &[Case<Bench>] = &[
     ("a_client_that_goes_ends_its_step_at_once", a_client_that_goes_ends_its_step_at_once),
     ("a_build_goes_on_after_the_death_of_the_daemon", a_build_goes_on_after_the_death_of_the_daemon),
+    ("no_kill_of_the_daemon_leaves_half_a_step", no_kill_of_the_daemon_leaves_half_a_step),
+    ("a_registry_that_stalls_holds_nobody", a_registry_that_stalls_holds_nobody),
+    ("a_step_that_forks_without_end_is_killed", a_step_that_forks_without_end_is_killed),
+    ("a_dockerfile_of_ten_megabytes_harms_nobody", a_dockerfile_of_ten_megabytes_harms_nobody),
 ];
 
 const SOON: Duration = Duration::from_secs(10);
@@ -24,7 +31,7 @@ fn sleeping(bench: &Bench, project: &Project, by_gantry: bool, seconds: &str) ->
     let mut command = docker.command(["build", "--progress", "plain", &path]);
     let started = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     let child = started.unwrap_or_else(|e| panic!("start a build: {e}"));
-    wait::until("the step runs", SOON, || wait::that(is_asleep(seconds), "it does not"));
+    wait::until("the step runs", 3 * SOON, || wait::that(is_asleep(seconds), "it does not"));
     child
 }
 
@@ -44,6 +51,25 @@ fn nothing_is_left(bench: &Bench, seconds: &str) {
         let left = std::fs::read_dir(&drafts).map(|list| list.flatten().count()).unwrap_or_default();
         wait::that(left == 0, format!("{left} folders in {}", drafts.display()))
     });
+}
+
+fn a_registry_that_stalls_holds_nobody(bench: &Bench) {
+    let (registry, layer) = (MadeRegistry::start(&bench.nodes), Layer::of_size("large", 4_000_000));
+    let base = registry.add("stalls", &[&layer]);
+    let project = Project::new(&format!("FROM {IMAGE}\nCOPY --from={base} / /got/\n"));
+    registry.stall(&layer);
+    let mut waiting = Programs(vec![bench.docker().spawn(&format!("build {}", project.path().display()))]);
+    wait::until("half of the layer has come", 3 * SOON, || wait::that(!registry.will_stall(), "nobody asks"));
+    Project::new(&format!("FROM {IMAGE}\nRUN true meanwhile\n")).build(&bench.docker(), "-o type=cacheonly");
+    let client = &mut waiting.0[0];
+    kill_process(Pid::from_child(client), Signal::INT).expect("interrupt the client");
+    assert!(wait::finish(client).is_ok_and(|output| !output.status.success()));
+    nothing_is_left(bench, "none");
+    // This time the client has patience, and the daemon gives the connection up.
+    registry.stall(&layer);
+    project.build(&bench.gantry(), "-t stalled:1");
+    assert!(!registry.will_stall());
+    assert_eq!(bench.docker().ok("run --rm stalled:1 stat -c %s /got/large"), "4000000");
 }
 
 fn a_client_that_goes_ends_its_step_at_once(bench: &Bench) {
@@ -76,4 +102,40 @@ fn a_build_goes_on_after_the_death_of_the_daemon(bench: &Bench) {
     nothing_is_left(bench, "8642");
     let told = project.with("Dockerfile", &text("RUN cat /f")).build(&docker, "");
     assert!(told.lines().filter(|line| line.ends_with(" CACHED")).count() >= 2, "{told}");
+}
+
+fn no_kill_of_the_daemon_leaves_half_a_step(bench: &Bench) {
+    const FILES: usize = 300;
+    let step = |name| format!("RUN mkdir /{name} && for n in $(seq {FILES}); do echo $n >/{name}/$n; done\n");
+    let mut random = Random::new(std::process::id().into());
+    for round in 0..6 {
+        let text = format!("FROM {IMAGE}\nENV ROUND={round}\n{}COPY c /c\n{}", step("a"), step("b"));
+        let project = (0..FILES).fold(Project::new(&text), |all, n| all.with(&format!("c/{n}"), &text));
+        let mut client = bench.gantry().spawn(&format!("build -t whole {}", project.path().display()));
+        // This chooses the moment. Nothing is awaited.
+        std::thread::sleep(Duration::from_millis(random.below(400)));
+        bench.nodes.kill_daemon(1);
+        wait::finish(&mut client).expect("the client");
+        bench.nodes.start_daemon(1);
+        nothing_is_left(bench, "0");
+        project.build(&bench.gantry(), "-t whole");
+        let lines =
+            bench.gantry().ok_args(&["run", "--rm", "whole", "sh", "-c", "cat /a/* /b/* /c/* | wc -l"]);
+        assert_eq!(lines, (FILES * (2 + text.lines().count())).to_string());
+    }
+}
+
+fn a_step_that_forks_without_end_is_killed(bench: &Bench) {
+    let project = Project::new(&format!("FROM {IMAGE}\nRUN (while :; do sleep 8643 & done); sleep 8643\n"));
+    let answer = project.try_build(&bench.gantry(), "");
+    assert!(answer.code != 0 && answer.err.contains("reached the limit of"), "{}", answer.err);
+    nothing_is_left(bench, "8643");
+}
+
+fn a_dockerfile_of_ten_megabytes_harms_nobody(bench: &Bench) {
+    let comments = "# A line that says nothing, fifty bytes in length\n".repeat(200_000);
+    Project::new(&format!("FROM {IMAGE}\n{comments}RUN true\n")).build(&bench.docker(), "");
+    let many = format!("FROM {IMAGE}\n{}", "RUN true\n".repeat(1_100_000));
+    let answer = Project::new(&many).try_build(&bench.docker(), "");
+    assert!(answer.code != 0 && answer.err.contains("at most 50000 instructions"), "{:.2000}", answer.err);
 }

@@ -3,11 +3,13 @@
 
 mod cache;
 mod faults;
+mod flags;
 mod language;
 mod outputs;
 mod project;
 mod projects;
 mod proxy;
+mod remote;
 mod sessions;
 mod stock;
 
@@ -50,7 +52,15 @@ impl Bench {
 }
 
 fn main() -> ExitCode {
-    let cases =
-        [language::CASES, cache::CASES, sessions::CASES, outputs::CASES, faults::CASES, projects::CASES];
+    let cases = [
+        language::CASES,
+        cache::CASES,
+        sessions::CASES,
+        outputs::CASES,
+        flags::CASES,
+        remote::CASES,
+        faults::CASES,
+        projects::CASES,
+    ];
     suite::run("builds", Bench::new, &cases.concat())
 }

@@ -18,6 +18,10 @@ const PACKAGES: &str = "https://spdx.dev/Document";
 pub const CASES: &[Case<Bench>] = &[
     ("results_become_files_of_the_client", results_become_files_of_the_client),
     ("images_become_archives_that_can_be_loaded", images_become_archives_that_can_be_loaded),
+    (
+        "an_image_becomes_a_folder_with_which_a_build_begins",
+        an_image_becomes_a_folder_with_which_a_build_begins,
+    ),
     ("an_image_is_pushed_to_the_clusters_registry", an_image_is_pushed_to_the_clusters_registry),
     ("a_pushed_image_says_how_it_was_made", a_pushed_image_says_how_it_was_made),
     (
@@ -61,6 +65,35 @@ fn images_become_archives_that_can_be_loaded(bench: &Bench) {
             assert_eq!(docker.ok(&format!("run --rm packed:{kind} cat /f")), "packed");
             docker.ok(&format!("rmi packed:{kind}"));
         }
+    }
+}
+
+fn an_image_becomes_a_folder_with_which_a_build_begins(bench: &Bench) {
+    let user = Project::new("FROM base\nCOPY --from=old /f /old\nRUN cat /old /f >/both\n");
+    let clients = [("stock", bench.docker()), ("own", bench.gantry())];
+    for ((name, writer), (_, reader)) in clients.iter().zip(clients.iter().rev()) {
+        let folder = bench.nodes.path(&format!("layout-{name}")).display().to_string();
+        for tag in ["1", "2"] {
+            let base = Project::new(&format!("FROM {IMAGE}\nENV TAG={tag}\nRUN echo {name}{tag} >/f\n"));
+            base.build(writer, &format!("-o type=oci,tar=false,dest={folder},name=base:{tag}"));
+        }
+        writer.ok("builder prune -af");
+        let contexts = format!(
+            "--build-context base=oci-layout://{folder}:2 --build-context old=oci-layout://{folder}:1"
+        );
+        user.build(reader, &format!("{contexts} -t user:1"));
+        assert_eq!(reader.ok("run --rm user:1 cat /both"), format!("{name}1\n{name}2"));
+        assert!(reader.ok("inspect -f {{.Config.Env}} user:1").contains("TAG=2"));
+        assert_eq!(reader.ok("images -q base"), "", "it is no image of the node");
+        reader.ok("rmi user:1");
+        writer.ok("builder prune -af");
+        // The node still has the lowest layer. It is given only to those who have it themselves.
+        let blobs = std::fs::read_dir(format!("{folder}/blobs/sha256")).expect("blobs").flatten();
+        let largest = blobs.max_by_key(|blob| blob.metadata().map_or(0, |data| data.len())).expect("a blob");
+        std::fs::remove_file(largest.path()).expect("remove a blob");
+        let answer = user.try_build(reader, &contexts);
+        let is_named = answer.err.contains(&*largest.file_name().to_string_lossy());
+        assert!(answer.code != 0 && is_named, "{}", answer.err);
     }
 }
 

@@ -14,11 +14,7 @@ const PLUGINS: &str = "plugins";
 pub fn clients() -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("stock-{}", PACKAGES.join("-")));
     let programs = folder.join("bin");
-    // Several suites use them.
-    let lock = std::fs::File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("stock.lock"));
-    let _lock = lock
-        .and_then(|file| file.lock().map(|()| file))
-        .unwrap_or_else(|e| panic!("lock {}: {e}", folder.display()));
+    let _turn = packages::turn(&folder);
     if programs.join(PLUGINS).exists() {
         return programs;
     }

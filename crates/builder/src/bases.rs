@@ -66,6 +66,27 @@ impl Builder {
         entry.done(found)
     }
 
+    /// Reads an image in a folder of the client.
+    pub(crate) async fn layout_image(
+        &self,
+        folder: &str,
+        digest: &Digest,
+        platform: &Platform,
+        inputs: &dyn Inputs,
+        journal: &Journal,
+    ) -> Result<BaseImage> {
+        let entry = journal.begin(&format!("[internal] load OCI layout {digest}"), &platform.to_string());
+        let read = async {
+            let folder = inputs.layout_folder(folder).await?;
+            let key =
+                |manifest| inputs.permit().tenant().turn(Digest::of(format!("layout {manifest}").as_bytes()));
+            let image = self.inner.images.image_in_folder(&*folder, (digest, platform), key).await?;
+            Ok(BaseImage { layers: image.layers, config: image.config, manifest: Some(image.manifest) })
+        };
+        let found = read.await;
+        entry.done(found)
+    }
+
     async fn pull_image(
         &self,
         name: &Reference,

@@ -4,6 +4,7 @@ use crate::files::copy::CopyError;
 use crate::files::tree::TreeError;
 use gantry_dockerfile::Lines;
 use gantry_model::digest::Digest;
+use gantry_model::platform::Platform;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -51,6 +52,29 @@ pub enum Cause {
         command: String,
         /// The engine's reason.
         why: String,
+    },
+    /// A command for a platform that has no emulator here.
+    #[error(
+        "process \"{command}\" did not start: {why}. This node can't run programs for {platform}: install an emulator \
+         (Debian: apt install qemu-user-static binfmt-support), or let the stage run here with FROM --platform=$BUILDPLATFORM"
+    )]
+    Foreign {
+        /// The command line.
+        command: String,
+        /// The engine's reason.
+        why: String,
+        /// The platform of its stage.
+        platform: Platform,
+    },
+    /// A command that forks without end.
+    #[error(
+        "process \"{command}\" was killed: it reached the limit of {most} processes and threads for one step"
+    )]
+    TooManyProcesses {
+        /// The command line.
+        command: String,
+        /// The limit.
+        most: i64,
     },
     /// Files of a `COPY`, an `ADD` or a mount.
     #[error(transparent)]

@@ -43,6 +43,11 @@ pub trait Inputs: Send + Sync + 'static {
         })
     }
 
+    /// A folder of the client with an image. Most clients offer it as they offer that of a cache.
+    fn layout_folder<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Folder>>> {
+        self.cache_folder(name)
+    }
+
     /// Credentials for a registry, if the client has some.
     fn credentials<'a>(&'a self, registry: &'a str) -> BoxFuture<'a, Option<RegistryAuth>>;
 }

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`request`], [`inputs`] | what a client asks for, and what only the client has: files, secrets, credentials |
 //! | `permit` | what a build may have of the node, and whose its kept results are |
+//! | `platforms` | whose programs run on this host |
 //! | `prepare` | the plan of a build, and what it needs for that |
 //! | `bases`, `sources` | images that stages begin with or copy from |
 //! | `stages`, `work` | stages side by side, each when what it needs exists, and what they share |
@@ -35,6 +36,7 @@ pub mod files;
 pub mod inputs;
 pub mod journal;
 mod permit;
+mod platforms;
 mod prepare;
 pub mod request;
 mod run;
@@ -52,8 +54,9 @@ pub use exchange::{CachePlace, CacheSource, CacheTarget};
 pub use inputs::Inputs;
 pub use journal::Journal;
 pub use permit::{Permit, Tenant};
+pub use platforms::platforms;
 pub use prepare::Examined;
-pub use request::{Fresh, Request, Surroundings};
+pub use request::{Fresh, NamedImage, Request, Surroundings};
 pub use shown::Shown;
 pub use stages::Prepared;
 pub use usage::{Kept, KeptKind, Removal};

@@ -3,6 +3,7 @@
 use crate::exchange::CacheSource;
 use gantry_dockerfile::{Dockerfile, Options};
 use gantry_model::container::{HostAddress, NetworkMode, Ulimit};
+use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,7 @@ pub struct Request {
     /// The platform that the image is said to be for. None: that of its last stage.
     pub platform: Option<Platform>,
     /// Named contexts that are images.
-    pub images: BTreeMap<String, Reference>,
+    pub images: BTreeMap<String, NamedImage>,
     /// Which results of earlier builds must not be used.
     pub fresh: Fresh,
     /// Caches outside this node that may have results of steps.
@@ -35,6 +36,20 @@ pub struct Request {
     pub pull: bool,
     /// What the processes of the build have around them.
     pub surroundings: Surroundings,
+}
+
+/// An image that a client gives in place of a name.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NamedImage {
+    /// One of this node, or of a registry.
+    Reference(Reference),
+    /// One in a folder of the client.
+    Layout {
+        /// The client's name for the folder.
+        folder: String,
+        /// The digest of the image's manifest or index.
+        digest: Digest,
+    },
 }
 
 /// Which steps run even if an earlier build has their results.
@@ -79,4 +94,6 @@ pub struct Surroundings {
     pub allows_host_network: bool,
     /// Whether `RUN --security=insecure` is allowed.
     pub allows_insecure: bool,
+    /// What follows each `--allow device`.
+    pub allowed_devices: Vec<String>,
 }

@@ -1,6 +1,7 @@
 //! `RUN`: a process of the engine on the layers so far.
 
 mod around;
+mod devices;
 
 pub(crate) use around::digest_of_mounts;
 
@@ -16,11 +17,18 @@ use gantry_dockerfile::{Network, Run, Security};
 use gantry_engine::{Rootfs, StdStream, Transient, TransientRequest};
 use gantry_images::Draft;
 use gantry_model::container::{NetworkMode, Program, Resources, Spec};
+use gantry_model::platform::Platform;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::runtime::Handle;
 
 /// The host name that processes of BuildKit see.
 const HOSTNAME: &str = "buildkitsandbox";
+
+/// A step may have this share of the host's processes, in per cent. systemd gives a service as much (`DefaultTasksMax`).
+const PROCESS_SHARE: i64 = 15;
+/// How often a step is checked for having reached that.
+const LOOK: Duration = Duration::from_millis(250);
 
 /// A process with everything that must stay until it has ended. Dropping this kills it.
 struct Running {
@@ -53,6 +61,7 @@ pub(crate) async fn run(
     let places = around.places();
     let mut spec = spec(work, run, &mut around)?;
     work.inputs.permit().run(&mut spec).await?;
+    let most = spec.resources.pids_limit;
     let request = TransientRequest {
         spec,
         rootfs: Rootfs { lower: folders.to_vec(), upper: draft.upper(), work: draft.work() },
@@ -73,9 +82,17 @@ pub(crate) async fn run(
     let mut running: Running = starting.map_err(failed)?;
     let exit = match &mut running.process {
         Some(process) => {
-            while let Some(frame) = process.attachment.output.next().await {
-                let frame = frame.map_err(failed)?;
-                entry.output(frame.stream == StdStream::Stderr, frame.bytes.to_vec());
+            let mut look = tokio::time::interval_at(tokio::time::Instant::now() + LOOK, LOOK);
+            loop {
+                tokio::select! {
+                    frame = process.attachment.output.next() => {
+                        let Some(frame) = frame.transpose().map_err(failed)? else { break };
+                        entry.output(frame.stream == StdStream::Stderr, frame.bytes.to_vec());
+                    }
+                    _ = look.tick() => if let Some(most) = most.filter(|_| process.was_refused_a_fork()) {
+                        return Err(Cause::TooManyProcesses { command, most }.into());
+                    },
+                }
             }
             process.done().await
         }
@@ -91,6 +108,24 @@ pub(crate) async fn run(
         }
         (gantry_engine::Exit { code, .. }, _) => Err(Cause::Exit { command, code }.into()),
     }
+}
+
+/// Says what to install if a command did not start on a platform that this host does not emulate.
+pub(crate) fn explain(error: Error, platform: &Platform) -> Error {
+    let runs = || crate::platforms().iter().any(|here| here.architecture == platform.architecture);
+    match error.cause() {
+        Cause::Process { command, why } if !runs() => {
+            Cause::Foreign { command: command.clone(), why: why.clone(), platform: platform.clone() }.into()
+        }
+        _ => error,
+    }
+}
+
+/// How many processes and threads a step may have. None if the host can't limit them.
+fn most_processes(work: &Work) -> Option<i64> {
+    let read = |name: &str| gantry_linux::sysctl::read(name).ok()?.trim().parse().ok();
+    let of_host: i64 = ["kernel.pid_max", "kernel.threads-max"].into_iter().filter_map(read).min()?;
+    work.builder.inner.engine.can_limit_processes().then_some(of_host * PROCESS_SHARE / 100)
 }
 
 /// Refuses a command that the client's user has not allowed, even if its result is known.
@@ -109,11 +144,12 @@ pub(crate) fn check(run: &Run, with: &Surroundings) -> Result<()> {
 
 fn spec(work: &Work, run: &Run, around: &mut Around) -> Result<Spec> {
     let with = &work.request.surroundings;
-    if let Some(device) = run.devices.iter().find(|device| device.required) {
-        return Err(
-            Cause::Unsupported(format!("device {} is not available on this node", device.name)).into()
-        );
-    }
+    let device_requests = match run.devices.as_slice() {
+        [] => Vec::new(),
+        wanted => {
+            devices::requests(wanted, &with.allowed_devices, &work.builder.inner.engine.device_names())?
+        }
+    };
     // A name alone takes away the engine's own variable, which BuildKit does not set.
     let mut env = vec!["HOSTNAME".to_owned()];
     env.extend(run.env.iter().cloned());
@@ -139,6 +175,8 @@ fn spec(work: &Work, run: &Run, around: &mut Around) -> Result<Spec> {
         resources: Resources {
             ulimits: with.ulimits.clone(),
             cgroup_parent: with.cgroup_parent.clone(),
+            pids_limit: most_processes(work),
+            device_requests,
             ..Resources::default()
         },
         // The first process is the command itself, as with BuildKit.

@@ -6,11 +6,10 @@ use crate::bases::BaseImage;
 use crate::error::Result;
 use crate::inputs::Inputs;
 use crate::journal::Journal;
-use crate::request::Request;
+use crate::request::{NamedImage, Request};
 use gantry_dockerfile::Source;
 use gantry_images::package_url;
 use gantry_model::platform::Platform;
-use gantry_model::reference::Reference;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -38,7 +37,7 @@ pub(crate) struct Images {
     pub journal: Journal,
     /// When the build began.
     pub begun: Timestamp,
-    known: Cells<(Reference, Platform), BaseImage>,
+    known: Cells<(NamedImage, Platform), BaseImage>,
     materials: Mutex<Vec<Material>>,
 }
 
@@ -64,7 +63,9 @@ impl Images {
     /// The image behind a source; none if that has only files.
     pub async fn of(&self, source: &Source, platform: &Platform) -> Result<Option<Arc<BaseImage>>> {
         match source {
-            Source::Image(name, platform) => self.find(name, platform).await.map(Some),
+            Source::Image(name, platform) => {
+                self.find(&NamedImage::Reference(name.clone()), platform).await.map(Some)
+            }
             Source::Named(name) => match self.request.images.get(name) {
                 Some(image) => self.find(image, platform).await.map(Some),
                 None => {
@@ -76,16 +77,26 @@ impl Images {
         }
     }
 
-    async fn find(&self, name: &Reference, platform: &Platform) -> Result<Arc<BaseImage>> {
+    async fn find(&self, name: &NamedImage, platform: &Platform) -> Result<Arc<BaseImage>> {
         let cell = self.known.of((name.clone(), platform.clone()));
         let find = async || {
-            let pull = self.request.pull;
-            let found = self.builder.base_image(name, platform, pull, &*self.inputs, &self.journal).await;
+            let (builder, inputs, journal) = (&self.builder, &*self.inputs, &self.journal);
+            let found = match name {
+                NamedImage::Reference(name) => {
+                    builder.base_image(name, platform, self.request.pull, inputs, journal).await
+                }
+                NamedImage::Layout { folder, digest } => {
+                    builder.layout_image(folder, digest, platform, inputs, journal).await
+                }
+            };
             found.map(Arc::new)
         };
         let image = cell.get_or_try_init(find).await?;
         if let Some(manifest) = &image.manifest {
-            let uri = package_url(name, platform);
+            let uri = match name {
+                NamedImage::Reference(name) => package_url(name, platform),
+                NamedImage::Layout { digest, .. } => format!("pkg:oci/layout@{digest}"),
+            };
             self.note(Material { uri, algorithm: "sha256", digest: manifest.hex() });
         }
         Ok(Arc::clone(image))

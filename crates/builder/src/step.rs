@@ -125,7 +125,10 @@ async fn make(work: &Work, below: Below<'_>, step: &Step, found: Found, entry: &
     let (draft, operation) = (images.draft()?, step.operation.clone());
     let (rewrite, begun) = (work.rewrite(&operation), Timestamp::now());
     let draft = match operation {
-        Operation::Run(command) => run::run(work, &command, &folders, draft, &trees, entry).await?,
+        Operation::Run(command) => {
+            let ran = run::run(work, &command, &folders, draft, &trees, entry).await;
+            ran.map_err(|error| run::explain(error, &below.stage.platform))?
+        }
         other => {
             let whole = fetched.into_iter().map(|fetched| fetched.whole(work));
             let (fetched, trees) = (try_join_all(whole).await?, trees.clone());

@@ -4,12 +4,14 @@ use crate::build::Build;
 use crate::failure::Failure;
 use crate::history::{Change, Query, Record};
 use crate::options::Options;
+use crate::source::Source;
 use crate::usage::{Prune, Usage};
 use gantry_model::build::{Event, Report};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::future::Future;
 use std::sync::Arc;
 
@@ -48,14 +50,13 @@ pub trait Backend: Send + Sync + 'static {
         images: Vec<Arc<Image<Self::Output>>>,
     ) -> impl Future<Output = Result<Exported, Failure>> + Send;
 
-    /// Reads a part of a file in a result, which `buildx bake` does with a remote definition.
-    fn read_file(
+    /// Opens a regular file in the result of a [`Subject::Source`]. Clients know a missing one by the words "not found".
+    fn open_file(
         &self,
         image: &Image<Self::Output>,
         path: &str,
-        range: Option<(u64, u64)>,
-    ) -> impl Future<Output = Result<Vec<u8>, Failure>> + Send {
-        let _ = (image, path, range);
+    ) -> impl Future<Output = Result<File, Failure>> + Send {
+        let _ = (image, path);
         async { Err(Failure::unsupported("reading files of a result is not supported")) }
     }
 
@@ -123,17 +124,12 @@ pub struct Request<O> {
 }
 
 /// What a solve is about.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub enum Subject {
     /// A Dockerfile.
     Dockerfile,
     /// Files from elsewhere, which the client then reads: `buildx bake https://…`.
-    Source {
-        /// Where they are: `git://…`, `https://…`.
-        identifier: String,
-        /// Details, in BuildKit's words.
-        attributes: BTreeMap<String, String>,
-    },
+    Source(Source),
 }
 
 /// What a solve gives.

@@ -40,6 +40,11 @@ pub enum Target {
         /// Names in it.
         names: Vec<Reference>,
     },
+    /// An OCI layout of the client ([`crate::session::Store::Export`]). The client writes its index.
+    Blobs {
+        /// Names in it.
+        names: Vec<Reference>,
+    },
 }
 
 /// How an archive holds an image.
@@ -57,9 +62,6 @@ pub enum InvalidExporter {
     /// There is none of this kind.
     #[error("output type {0:?} does not exist: expected image, local, tar, oci or docker")]
     Kind(String),
-    /// An image as a folder.
-    #[error("output type {0}: tar=false is not supported: write an archive, and unpack it")]
-    Folder(String),
     /// A name for the image is none.
     #[error("output type {kind}: name")]
     Name {
@@ -76,8 +78,10 @@ impl Exporter {
         let is_true = |name: &str| attributes.get(name).is_some_and(|value| value == "true" || value == "1");
         let names = || names(&wire.r#type, &attributes);
         let target = match wire.r#type.as_str() {
-            kind @ ("oci" | "docker") if attributes.get("tar").is_some_and(|value| value == "false") => {
-                return Err(InvalidExporter::Folder(kind.to_owned()));
+            "oci" | "docker"
+                if attributes.get("tar").is_some_and(|value| value == "false" || value == "0") =>
+            {
+                Target::Blobs { names: names()? }
             }
             "moby" | "image" => Target::Images { names: names()?, push: is_true("push") },
             "local" => Target::Directory,

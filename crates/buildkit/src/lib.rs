@@ -18,6 +18,7 @@ mod progress;
 mod registry;
 mod server;
 pub mod session;
+mod source;
 mod status;
 mod usage;
 
@@ -32,6 +33,7 @@ pub use registry::Refused;
 pub use server::direct::{Direct, Told};
 pub use server::{Server, Space};
 pub use session::{Offer, Session, SessionError, Sessions};
+pub use source::Source;
 pub use usage::{Prune, Usage};
 
 /// Messages and services, made from `proto/`.

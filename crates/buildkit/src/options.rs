@@ -22,6 +22,8 @@ pub struct Options {
     pub contexts: BTreeMap<String, Context>,
     /// The directory of the session that has the Dockerfile.
     pub dockerfile_directory: String,
+    /// Whether the Dockerfile comes from there although the context is no directory: `docker build -f - URL`.
+    pub has_own_dockerfile: bool,
     /// The Dockerfile's path there.
     pub dockerfile: String,
     /// `--target`.
@@ -60,6 +62,20 @@ pub struct Options {
     pub attestations: BTreeMap<String, String>,
     /// Directories that another session than the build's has, with its id.
     pub sessions: BTreeMap<String, String>,
+}
+
+impl Options {
+    /// Says where an input of the build is. The input `context` is the main context.
+    pub(crate) fn set_input(&mut self, name: &str, place: &Context) {
+        if name == "context" {
+            self.context = place.clone();
+        }
+        for context in self.contexts.values_mut() {
+            if matches!(context, Context::Input(input) if input == name) {
+                *context = place.clone();
+            }
+        }
+    }
 }
 
 /// Which steps may take their result from the cache.
@@ -132,6 +148,7 @@ impl Default for Options {
             context: Context::Directory("context".to_owned()),
             context_folder: None,
             contexts: BTreeMap::new(),
+            has_own_dockerfile: false,
             dockerfile_directory: "dockerfile".to_owned(),
             dockerfile: "Dockerfile".to_owned(),
             target: None,

@@ -19,6 +19,8 @@ use crate::source::Lines;
 use command::Parsed;
 use statement::Statements;
 
+const MOST_INSTRUCTIONS: usize = 50_000;
+
 /// Reads a Dockerfile. Bytes that are no UTF-8 are replaced, because old files have them in comments.
 ///
 /// # Errors
@@ -39,7 +41,10 @@ pub fn parse(text: &[u8]) -> Result<Dockerfile, Error> {
     };
     let mut statements = Statements::new(text, file.escape);
     statements.skip(directives.lines);
+    let mut left = MOST_INSTRUCTIONS;
     while let Some(statement) = statements.next()? {
+        let too_long = || Error::at(statement.written.lines, InvalidFile::TooLong(MOST_INSTRUCTIONS));
+        left = left.checked_sub(1).ok_or_else(too_long)?;
         file.blank_continuations.extend(statement.blank_line.map(Lines::one));
         let written = statement.written;
         let parsed = command::read(&written, statement.heredocs, file.escape)

@@ -385,8 +385,10 @@ impl Client {
             Err(error) if !layer.urls.is_empty() && !error.is_transient() => error,
             other => return other,
         };
+        let is_public_only = self.registries.is_public_only || self.has_tenants();
+        let registries = Arc::new(Registries { is_public_only, ..Registries::clone(&self.registries) });
         for url in &layer.urls {
-            match fetch::fetch_from(url, offset, &self.registries).await {
+            match fetch::fetch_from(url, offset, &registries).await {
                 Err(error) => refused = error,
                 found => return found,
             }
@@ -507,7 +509,17 @@ impl Client {
             let what = "redirect from https to http".to_owned();
             return Err(ClientError::Protocol { url: shown(base), what });
         }
+        // Any tenant can publish a port there, and would lead the daemon to what only the host reaches.
+        let is_local = origin(&self.base).is_some_and(|(_, host, _)| insecure::is_loopback(&host));
+        if self.has_tenants() && is_local && url.starts_with("http://") && !self.is_own(&url) {
+            let what = "a registry on loopback leads to another server without TLS, which a node with users or scoped sockets refuses";
+            return Err(ClientError::Protocol { url: shown(base), what: what.to_owned() });
+        }
         Ok(url)
+    }
+
+    fn has_tenants(&self) -> bool {
+        self.registries.has_tenants.load(Ordering::Relaxed)
     }
 }
 

@@ -48,7 +48,7 @@ pub use error::{Error, ErrorKind};
 pub use images::{ContainerUse, HistoryEntry, Image, PruneOptions, Pruned, Removed, Summary};
 pub use load::Loaded;
 pub use progress::{LayerStatus, Progress, ProgressSink};
-pub use pull::{ForeignCache, PluginOffer, PluginPackage, PullOptions, Pulled, Remote};
+pub use pull::{ForeignCache, LayoutImage, PluginOffer, PluginPackage, PullOptions, Pulled, Remote};
 pub use push::Pushed;
 pub use rootfs::{ContainerSize, Rootfs};
 pub use statement::{Statement, Statements, package_url};

@@ -26,11 +26,13 @@ use crate::store::Store;
 
 mod cache;
 mod download;
+mod layout;
 mod plugin;
 mod verify;
 
 pub use cache::ForeignCache;
 use download::LayerTask;
+pub use layout::LayoutImage;
 pub use plugin::{PluginOffer, PluginPackage};
 pub use verify::Verified;
 pub(crate) use verify::admit;
@@ -160,7 +162,7 @@ impl Store {
         let selector = reference.selector();
         let top = client.manifest(&selector).await?;
         let platform = options.platform.clone().unwrap_or_else(Platform::host);
-        let (fetched, manifest) = self.choose(&client, reference, &top, &platform).await?;
+        let (fetched, manifest) = choose_at(&client, reference, &top, &platform).await?;
         verify::admit(&client, reference, (&top, &fetched), &options.registries).await?;
         check_is_image(reference, &manifest)?;
         lease.claim([top.digest, fetched.digest, manifest.config.digest]);
@@ -239,38 +241,6 @@ impl Store {
             true => format!("Status: Image is up to date for {name}"),
             false => format!("Status: Downloaded newer image for {name}"),
         });
-    }
-
-    /// The manifest for the platform: the document itself, or the best match in an index.
-    async fn choose(
-        &self,
-        client: &Client,
-        reference: &Reference,
-        top: &Fetched,
-        platform: &Platform,
-    ) -> Result<(Fetched, Manifest)> {
-        let mut document = top.clone();
-        // An index may contain indexes, but no honest one nests them deeper than this.
-        for _ in 0..4 {
-            let media_type = media_type_of(&document, reference)?;
-            if !is_index(&media_type) {
-                document.media_type = media_type;
-                let manifest = parse(&document.content, "manifest", reference)?;
-                return Ok((document, manifest));
-            }
-            let index: Index = parse(&document.content, "index", reference)?;
-            let chosen = best_fit(&index, platform).ok_or_else(|| Error::NoMatchingPlatform {
-                reference: reference.familiar(),
-                wanted: platform.to_string(),
-                offered: offered(&index),
-            })?;
-            document = client.manifest(&chosen.digest.to_string()).await?;
-        }
-        Err(Error::Document {
-            document: "index",
-            image: reference.familiar(),
-            what: "indexes are nested too deep".to_owned(),
-        })
     }
 
     async fn fetch_config(
@@ -388,6 +358,48 @@ impl Store {
         })?;
         Ok((Pulled { image, digest: done.top.digest, up_to_date }, reference.familiar()))
     }
+}
+
+/// The manifest for the platform: the document itself, or the best match in an index.
+async fn choose<F: Future<Output = Result<Fetched>>>(
+    read: impl Fn(Digest) -> F,
+    reference: &Reference,
+    top: &Fetched,
+    platform: &Platform,
+) -> Result<(Fetched, Manifest)> {
+    let mut document = top.clone();
+    // An index may contain indexes, but no honest one nests them deeper than this.
+    for _ in 0..4 {
+        let media_type = media_type_of(&document, reference)?;
+        if !is_index(&media_type) {
+            document.media_type = media_type;
+            let manifest = parse(&document.content, "manifest", reference)?;
+            return Ok((document, manifest));
+        }
+        let index: Index = parse(&document.content, "index", reference)?;
+        let chosen = best_fit(&index, platform).ok_or_else(|| Error::NoMatchingPlatform {
+            reference: reference.familiar(),
+            wanted: platform.to_string(),
+            offered: offered(&index),
+        })?;
+        document = read(chosen.digest).await?;
+    }
+    Err(Error::Document {
+        document: "index",
+        image: reference.familiar(),
+        what: "indexes are nested too deep".to_owned(),
+    })
+}
+
+/// The same in a registry.
+async fn choose_at(
+    client: &Client,
+    reference: &Reference,
+    top: &Fetched,
+    platform: &Platform,
+) -> Result<(Fetched, Manifest)> {
+    let read = |digest: Digest| async move { Ok(client.manifest(&digest.to_string()).await?) };
+    choose(read, reference, top, platform).await
 }
 
 /// Records that a repository has these blobs.

@@ -54,6 +54,18 @@ impl Builder {
         entry.done(files.await)
     }
 
+    /// Downloads one file, and leaves it as it is.
+    pub async fn remote_file(
+        &self,
+        url: &str,
+        inputs: &dyn Inputs,
+        journal: &Journal,
+    ) -> Result<std::fs::File> {
+        let entry = journal.begin("[internal] load remote build context", url);
+        let got = web::get(self, url, None, inputs, &entry.reporter()).await;
+        entry.done(got.and_then(|file| file.open()))
+    }
+
     async fn unfold(&self, key: &str, file: web::File) -> Result<Arc<Context>> {
         let (contexts, key) = (self.contexts().clone(), format!("{key} {}", file.digest));
         blocking("unpacking a context", move || {

@@ -258,7 +258,11 @@ impl Lab {
             name: "Dockerfile".to_owned(),
             text,
             options,
-            images: client.images.clone(),
+            images: client
+                .images
+                .iter()
+                .map(|(name, image)| (name.clone(), gantry_builder::NamedImage::Reference(image.clone())))
+                .collect(),
             fresh: client.fresh.clone(),
             platform: None,
             cache_from: Vec::new(),

@@ -146,8 +146,8 @@ async fn directory(
 }
 
 async fn plan(build: &Build, request: &Request<Plan>) -> Result<Plan, Failure> {
-    if let Subject::Source { identifier, .. } = &request.subject {
-        return Err(Failure::unsupported(format!("the mock fetches nothing, not even {identifier}")));
+    if let Subject::Source(_) = &request.subject {
+        return Err(Failure::unsupported("the mock fetches nothing"));
     }
     let dockerfile = request.options.dockerfile.clone();
     let mut files = Files::default();
@@ -246,7 +246,7 @@ impl Backend for Mock {
                     }
                     Target::Directory => "client directory",
                     Target::Archive => "client tarball",
-                    Target::Image { .. } => "oci image format",
+                    Target::Image { .. } | Target::Blobs { .. } => "oci image format",
                 }
             );
             told(build, &name, async {

@@ -60,7 +60,9 @@ impl Options {
             "context" => self.context = Context::read(value),
             "contextkey" => self.context = Context::Directory(value.to_owned()),
             "contextsubdir" => self.context_folder = text(),
-            "dockerfilekey" => value.clone_into(&mut self.dockerfile_directory),
+            "dockerfilekey" => {
+                (self.dockerfile_directory, self.has_own_dockerfile) = (value.to_owned(), true)
+            }
             "filename" if !value.is_empty() => value.clone_into(&mut self.dockerfile),
             "target" => self.target = text(),
             "platform" => self.platforms = list(value).map(platform).collect::<Result<_, _>>()?,

@@ -15,14 +15,20 @@ use crate::proto::moby::buildkit::v1::frontend::{
     ReadFileRequest, ReadFileResponse, Ref, RefMap, Result as Wire, ReturnRequest, SolveRequest,
     SolveResponse, StatFileRequest, StatFileResponse,
 };
+use crate::proto::moby::filesync::v1::Stat;
 use gantry_model::build::Report;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 /// Names the build that a call belongs to.
 const BUILD: &str = "buildkit-controlapi-buildid";
+
+/// The most that a client reads of a file in one call. Definitions and policies are far smaller.
+const LARGEST_READ: u64 = 16 << 20;
 
 /// What clients ask for before they use it, of the front end.
 const FRONTEND: &[&str] = &[
@@ -39,6 +45,7 @@ const FRONTEND: &[&str] = &[
     "gateway.evaluate",
     "gateway.warnings",
     "readfile",
+    "statfile",
 ];
 
 /// The same of the graph and the exporters.
@@ -52,6 +59,16 @@ const LLB: &[&str] = &[
     "source.local.sharedkeyhint",
     "source.git",
     "source.git.fullurl",
+    "source.git.keepgitdir",
+    "source.git.httpauth",
+    "source.git.knownsshhosts",
+    "source.git.mountsshsock",
+    "source.git.subdir",
+    "source.git.checksum",
+    "source.git.skipsubmodules",
+    "source.git.mtime",
+    "source.git.fetchbycommit",
+    "file.base",
     "source.http",
     "source.image",
     "source.ocilayout",
@@ -146,9 +163,12 @@ impl<B: Backend> LlbBridge for Server<B> {
     ) -> Result<Response<ReadFileResponse>, Status> {
         let request = request.into_inner();
         let image = self.0.space.results.get(&request.r#ref)?;
+        let file = self.0.backend.open_file(&image, &request.path).await?;
         let number = |value: i64| u64::try_from(value).unwrap_or_default();
-        let range = request.range.map(|range| (number(range.offset), number(range.length)));
-        let data = self.0.backend.read_file(&image, &request.path, range).await?;
+        let range = request.range.map_or((0, u64::MAX), |range| (number(range.offset), number(range.length)));
+        let read = tokio::task::spawn_blocking(move || read(&file, range)).await;
+        let read = read.map_err(|error| Status::internal(error.to_string()))?;
+        let data = read.map_err(|error| Failure::new(format!("read {}: {error}", request.path)))?;
         Ok(Response::new(ReadFileResponse { data }))
     }
 
@@ -156,9 +176,27 @@ impl<B: Backend> LlbBridge for Server<B> {
         Err(Status::unimplemented("listing the files of a result is not supported"))
     }
 
-    async fn stat_file(&self, _: Request<StatFileRequest>) -> Result<Response<StatFileResponse>, Status> {
-        Err(Status::unimplemented("looking at a file of a result is not supported"))
+    async fn stat_file(
+        &self,
+        request: Request<StatFileRequest>,
+    ) -> Result<Response<StatFileResponse>, Status> {
+        let StatFileRequest { r#ref, path } = request.into_inner();
+        let image = self.0.space.results.get(&r#ref)?;
+        let about = self.0.backend.open_file(&image, &path).await?.metadata();
+        let about = about.map_err(|error| Failure::new(format!("stat {path}: {error}")))?;
+        let size = i64::try_from(about.len()).unwrap_or(i64::MAX);
+        let stat = Stat { path: path.into_bytes(), mode: about.mode() & 0o777, size, ..Stat::default() };
+        Ok(Response::new(StatFileResponse { stat: Some(stat) }))
     }
+}
+
+fn read(file: &File, (offset, length): (u64, u64)) -> std::io::Result<Vec<u8>> {
+    let length = length.min(file.metadata()?.len().saturating_sub(offset));
+    if length > LARGEST_READ {
+        return Err(std::io::ErrorKind::FileTooLarge.into());
+    }
+    let mut data = vec![0; usize::try_from(length).unwrap_or_default()];
+    file.read_exact_at(&mut data, offset).map(|()| data)
 }
 
 /// The ids in a result that a client returns. The first build of a client, which only asks for capabilities, has an empty one.

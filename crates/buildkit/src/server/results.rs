@@ -2,9 +2,10 @@
 //!
 //! Clients never look inside the graph. They hand it back where another build uses the image.
 
-use crate::backend::{Image, Subject};
+use crate::backend::Image;
 use crate::failure::Failure;
-use crate::proto::pb::{Definition, Input, Op, OpMetadata, SourceOp, op};
+use crate::proto::pb::{Definition, FileActionCopy, Input, Op, OpMetadata, SourceOp, op};
+use crate::source::Source;
 use gantry_model::digest::Digest;
 use prost::Message as _;
 use std::collections::{BTreeMap, HashMap};
@@ -26,7 +27,7 @@ pub(super) enum Graph<O> {
     /// An image that was solved here.
     Image(Arc<Image<O>>),
     /// Files from elsewhere.
-    Source(Subject),
+    Source(Source),
 }
 
 impl<O> Results<O> {
@@ -58,14 +59,12 @@ impl<O> Results<O> {
 
     /// Reads a graph that a client sent.
     pub(super) fn read(&self, graph: &Definition) -> Result<Graph<O>, Failure> {
-        let source = source(graph).ok_or_else(|| {
+        let (source, copies) = chain(graph).ok_or_else(|| {
             Failure::new("this builder builds Dockerfiles: a build graph may only name one source of files")
         })?;
         match source.identifier.strip_prefix(SCHEME) {
-            Some(id) => self.get(id).map(Graph::Image),
-            None => {
-                Ok(Graph::Source(Subject::Source { identifier: source.identifier, attributes: source.attrs }))
-            }
+            Some(id) if copies.is_empty() => self.get(id).map(Graph::Image),
+            _ => Source::read(&source, &copies).map(Graph::Source),
         }
     }
 }
@@ -82,17 +81,23 @@ pub(super) fn graph(id: &str) -> Definition {
     Definition { def: vec![source, end], metadata: metadata.into() }
 }
 
-/// The only source of a graph. The last operation just points at it.
-fn source(graph: &Definition) -> Option<SourceOp> {
-    let [source, end] = graph.def.as_slice() else { return None };
-    let end = Op::decode(end.as_slice()).ok()?;
-    let [input] = end.inputs.as_slice() else { return None };
-    if input.digest != Digest::of(source).to_string() {
+/// The only source of a graph, and the copies that each bring a part of it to the root. The last operation just points at the
+/// one before.
+fn chain(graph: &Definition) -> Option<(SourceOp, Vec<FileActionCopy>)> {
+    let operations = graph.def.iter().map(|bytes| Op::decode(bytes.as_slice()).ok());
+    let operations = operations.collect::<Option<Vec<Op>>>()?;
+    let follows = |(before, operation): (&Vec<u8>, &Op)| matches!(operation.inputs.as_slice(), [input] if input.digest == Digest::of(before).to_string());
+    let [Op { op: Some(op::Op::Source(source)), .. }, between @ .., _] = operations.as_slice() else {
         return None;
-    }
-    match Op::decode(source.as_slice()).ok()?.op? {
-        op::Op::Source(source) => Some(source),
-    }
+    };
+    let copy = |operation: &Op| match &operation.op {
+        Some(op::Op::File(file)) if file.actions.len() == 1 => {
+            file.actions[0].copy.clone().filter(|copy| copy.to == "/")
+        }
+        _ => None,
+    };
+    let copies = between.iter().map(copy).collect::<Option<_>>()?;
+    graph.def.iter().zip(&operations[1..]).all(follows).then(|| (source.clone(), copies))
 }
 
 #[cfg(test)]

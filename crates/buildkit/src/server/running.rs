@@ -7,11 +7,12 @@ use crate::build::{Build, Order};
 use crate::exporter;
 use crate::failure::Failure;
 use crate::history::{Record, Steps};
-use crate::options::{Cache, Options};
+use crate::options::{Cache, Context, Options};
 use crate::progress::Progress;
 use crate::proto::moby::buildkit::v1::SolveRequest;
 use crate::proto::pb::Definition;
 use crate::registry::PATIENCE;
+use crate::source::Source;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -175,19 +176,20 @@ impl<B: Backend> Shared<B> {
         let subject = match graph.filter(|graph| !graph.def.is_empty()) {
             None => Subject::Dockerfile,
             Some(graph) => match self.space.results.read(graph)? {
-                Graph::Source(subject) => subject,
+                Graph::Source(source) => Subject::Source(source),
                 Graph::Image(image) => return self.keep(running, vec![image]),
             },
         };
-        let options = Options::read(attributes).map_err(|error| Failure::of(&error))?;
+        let mut options = Options::read(attributes).map_err(|error| Failure::of(&error))?;
         let mut images = BTreeMap::new();
         for (name, graph) in inputs {
-            let Graph::Image(image) = self.space.results.read(graph)? else {
-                return Err(Failure::new(format!(
-                    "input {name:?} of the build is no result of this builder"
-                )));
-            };
-            images.insert(name.clone(), image);
+            match self.space.results.read(graph)? {
+                Graph::Image(image) => drop(images.insert(name.clone(), image)),
+                Graph::Source(Source::Context(url)) => options.set_input(name, &Context::Remote(url)),
+                Graph::Source(Source::File { .. }) => {
+                    return Err(Failure::new(format!("input {name:?} of the build is a single file")));
+                }
+            }
         }
         let busy = || Failure::new("the client solves too much at a time");
         let permit = Arc::clone(&running.solves).try_acquire_owned().map_err(|_| busy())?;

@@ -26,6 +26,8 @@ pub enum Store {
     Cache(String),
     /// The folder that a context `oci-layout://…` has, by the name before the digest.
     Layout(String),
+    /// The folder of `--output type=oci,tar=false`.
+    Export,
 }
 
 impl Store {
@@ -33,6 +35,7 @@ impl Store {
         let id = match self {
             Store::Cache(folder) => format!("local:{folder}"),
             Store::Layout(name) => format!("oci:{name}"),
+            Store::Export => "export".to_owned(),
         };
         let mut metadata = MetadataMap::new();
         if let Ok(id) = AsciiMetadataValue::try_from(id) {

@@ -14,6 +14,7 @@ mod deliver;
 mod direct;
 mod ignored;
 mod layers;
+mod layout;
 mod login;
 mod options;
 mod output;
@@ -33,7 +34,7 @@ use clap::Args;
 use gantry_api::build::{BuildOrder, BuiltImage};
 use gantry_model::build::Report;
 use gantry_model::reference::Reference;
-use output::{Form, Outputs};
+use output::Outputs;
 use progress::{Mode, Progress};
 use question::Question;
 use serde_json::{Value, json};
@@ -48,7 +49,7 @@ pub struct Arguments {
     /// Give a name an address in /etc/hosts of each step
     #[arg(long, value_name = "HOST:IP")]
     add_host: Vec<String>,
-    /// Let steps have a privilege: network.host or security.insecure
+    /// Let steps have a privilege: network.host, security.insecure or device[=NAME]
     #[arg(long)]
     allow: Vec<String>,
     /// State something about the image: type=provenance[,mode=max] or type=sbom
@@ -212,7 +213,17 @@ async fn build(
     let mut folders = direct::Folders::default();
     folders.add_named(&arguments.build_context, &mut order)?;
     cache::add(&arguments.cache_from, &arguments.cache_to, &mut folders, &mut order)?;
-    if let (Source::Folder { context: folder, recipe }, true) = (&source, context.client.is_local()) {
+    let direct = match &source {
+        Source::Folder { context: folder, recipe } if context.client.is_local() => {
+            Some((folder.clone(), recipe))
+        }
+        Source::RemoteFiles { address, recipe } => {
+            order.options.insert("context".to_owned(), address.clone());
+            Some((None, recipe))
+        }
+        _ => None,
+    };
+    if let Some((folder, recipe)) = direct {
         order.options.insert("filename".to_owned(), recipe.name());
         order.dockerfile.clone_from(&recipe.text);
         order.dockerignore.clone_from(&recipe.ignored);
@@ -239,7 +250,7 @@ impl Wanted {
         if outputs.is_pushed && names.is_empty() {
             return Err(Error::invalid("an image needs a name to be pushed: add one with -t"));
         }
-        let is_split = outputs.files.iter().any(|output| output.form != Form::Image);
+        let is_split = outputs.files.iter().any(|output| !output.form.is_image());
         if is_split && options::platforms(&arguments.platform, &variable)?.len() > 1 {
             return Err(Error::invalid(
                 "the outputs local and tar take one platform here: build each by itself, or use docker buildx build",
@@ -247,9 +258,8 @@ impl Wanted {
         }
         let is_asked =
             !arguments.attest.is_empty() || arguments.provenance.is_some() || arguments.sbom.is_some();
-        let has_image = outputs.is_kept
-            || outputs.is_pushed
-            || outputs.files.iter().any(|output| output.form == Form::Image);
+        let has_image =
+            outputs.is_kept || outputs.is_pushed || outputs.files.iter().any(|output| output.form.is_image());
         if is_asked && !has_image {
             eprintln!("WARNING: --provenance and --sbom have no effect on a build that gives no image");
         }
@@ -313,7 +323,11 @@ impl Arguments {
         if self.network == "host" {
             entitlements.push("network.host".to_owned());
         }
-        let text = if let Source::Folder { recipe, .. } = source { recipe.text.as_str() } else { "" };
+        let text = if let Source::Folder { recipe, .. } | Source::RemoteFiles { recipe, .. } = source {
+            recipe.text.as_str()
+        } else {
+            ""
+        };
         let texts = self.build_arg.iter().chain(&self.build_context).chain(&self.tag).chain(&self.output);
         let texts = texts.chain(&self.cache_from).chain(&self.cache_to);
         let mentioned: Vec<&str> = texts.map(String::as_str).chain([text]).collect();

@@ -5,19 +5,21 @@ use super::export::Export;
 use super::history::History;
 use super::recipe::platforms;
 use super::running::Running;
-use super::{cache, check, exchange, steps};
+use super::{Node, cache, check, exchange, steps};
 use crate::daemon::Daemon;
 use crate::rights::Actor;
 use crate::rights::admission::build::{Pass, decide};
 use crate::telemetry::span::Place;
 use gantry_builder::Journal;
+use gantry_builder::files::contexts::Context;
 use gantry_buildkit::{
     Answer, Build, Change, Exported, Exporter, Failure, Image, Options, Prune, Query, Record, Request,
-    Subject, Target, Usage, Worker,
+    Source, Subject, Target, Usage, Worker,
 };
 use gantry_model::build::Event;
-use gantry_model::platform::Platform;
 use gantry_rights::{Act, Kind, Verb};
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::sync::Arc;
 
 /// This node's builder, for one connection of a client.
@@ -69,10 +71,42 @@ impl Backend {
     }
 }
 
-/// What a solve gives for one platform.
-pub struct Output {
-    running: Running,
-    client: Arc<Client>,
+/// What a solve gives.
+pub enum Output {
+    /// An image for one platform.
+    Image(Running, Arc<Client>),
+    /// The files of a repository or an archive.
+    Files(Arc<Context>),
+    /// A download, with the name that the client gave it.
+    File(String, File),
+}
+
+impl Output {
+    fn image(&self) -> Result<(&Running, &Arc<Client>), Failure> {
+        match self {
+            Output::Image(running, client) => Ok((running, client)),
+            _ => Err(Failure::unsupported("files behind a URL are no image: a Dockerfile makes one of them")),
+        }
+    }
+
+    async fn fetch(
+        node: &Node,
+        source: &Source,
+        client: &Client,
+        journal: &Journal,
+    ) -> Result<Output, Failure> {
+        let fetched = match source {
+            Source::Context(url) => {
+                node.builder.remote_context(url, false, client, journal).await.map(Output::Files)
+            }
+            Source::File { url, name } => node
+                .builder
+                .remote_file(url, client, journal)
+                .await
+                .map(|file| Output::File(name.clone(), file)),
+        };
+        fetched.map_err(|error| Failure::new(error.whole()))
+    }
 }
 
 fn journal(build: &Build) -> Journal {
@@ -88,21 +122,28 @@ impl gantry_buildkit::Backend for Backend {
         Worker {
             id: self.daemon.node.id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            platforms: vec![Platform::host()],
+            platforms: gantry_builder::platforms(),
             host_gateway: self.daemon.node.host_gateway(),
         }
     }
 
     async fn solve(&self, build: &Build, request: Request<Output>) -> Result<Answer<Output>, Failure> {
-        if let Subject::Source { identifier, .. } = &request.subject {
-            return Err(Failure::new(format!("reading {identifier} is not supported yet")));
-        }
         let (node, pass) = (&self.daemon.node, self.pass(build, &request.options)?);
         self.history.follow(build);
         let journal = journal(build);
         tell_of_what_is_ignored(build, &request.options, &journal);
-        let others = request.inputs.into_iter().map(|(id, image)| (id, image.output.running.clone()));
-        let client = Client::new(build.clone(), request.options, others.collect(), node.clone(), pass);
+        let others = request.inputs.into_iter().map(|(id, image)| Ok((id, image.output.image()?.0.clone())));
+        let others = others.collect::<Result<BTreeMap<_, _>, Failure>>()?;
+        let client = Client::new(build.clone(), request.options, others, node.clone(), pass);
+        if let Subject::Source(source) = &request.subject {
+            let output = Output::fetch(node, source, &client, &journal).await?;
+            return Ok(Answer::Images(vec![Image {
+                platform: None,
+                config: Vec::new(),
+                base_config: None,
+                output,
+            }]));
+        }
         let client = Arc::new(client);
         let recipe = client.recipe(&journal).await?;
         let options = client.options();
@@ -118,26 +159,37 @@ impl gantry_buildkit::Backend for Backend {
             let prepared = node.builder.prepare(request, Arc::clone(&inputs), journal.clone()).await;
             let prepared = prepared.map_err(failed)?;
             let config = serde_json::to_vec(&prepared.config()).map_err(|error| Failure::of(&error))?;
-            let output = Output {
-                running: Running::start(prepared, Arc::clone(&recipe)),
-                client: Arc::clone(&client),
-            };
+            let output = Output::Image(Running::start(prepared, Arc::clone(&recipe)), Arc::clone(&client));
             images.push(Image { platform: Some(platform), config, base_config: None, output });
         }
         Ok(Answer::Images(images))
     }
 
     async fn evaluate(&self, build: &Build, image: &Image<Output>) -> Result<(), Failure> {
-        image.output.running.image(build).await.map(drop)
+        match &image.output {
+            Output::Image(running, _) => running.image(build).await.map(drop),
+            Output::Files(_) | Output::File(..) => Ok(()),
+        }
+    }
+
+    async fn open_file(&self, image: &Image<Output>, path: &str) -> Result<File, Failure> {
+        match &image.output {
+            Output::Files(context) => context.tree().open(path).map_err(|error| Failure::of(&error)),
+            Output::File(name, file) if name == path.trim_start_matches('/') => {
+                file.try_clone().map_err(|error| Failure::of(&error))
+            }
+            Output::File(..) => Err(Failure::new(format!("{path:?}: not found"))),
+            Output::Image(..) => Err(Failure::unsupported("reading files of a built image is not supported")),
+        }
     }
 
     async fn export(&self, build: &Build, images: Vec<Arc<Image<Output>>>) -> Result<Exported, Failure> {
         let Some(first) = images.first() else { return Ok(Exported::default()) };
         // The images may be those of another build of this tenant.
-        let (client, mut built) = (&first.output.client, Vec::new());
+        let (client, mut built) = (first.output.image()?.1, Vec::new());
         let pass = self.pass(build, client.options())?;
         for image in &images {
-            built.push(image.output.running.image(build).await?);
+            built.push(image.output.image()?.0.image(build).await?);
         }
         Export { node: &self.daemon.node, build, pass: &pass, client, journal: journal(build) }
             .run(&built)

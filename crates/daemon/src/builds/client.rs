@@ -6,7 +6,7 @@ mod intake;
 use super::Node;
 use super::exchange::SessionFolder;
 use super::failure::{failure, of_session};
-use super::recipe::{DOCKERIGNORE, LARGEST, Recipe, text_of};
+use super::recipe::{DOCKERIGNORE, LARGEST, Recipe, keeps_git, text_of};
 use super::running::Running;
 use crate::http::body;
 use crate::rights::admission::build::Pass;
@@ -31,7 +31,7 @@ use tokio::sync::OnceCell;
 const HUB: &str = "registry-1.docker.io";
 
 /// The client of one build.
-pub(super) struct Client {
+pub struct Client {
     build: Build,
     options: Options,
     node: Node,
@@ -71,7 +71,7 @@ impl Client {
     }
 
     /// Reads the Dockerfile and what the context leaves out.
-    pub async fn recipe(&self, journal: &Journal) -> Result<Arc<Recipe>, Failure> {
+    pub(super) async fn recipe(&self, journal: &Journal) -> Result<Arc<Recipe>, Failure> {
         let name = &self.options.dockerfile;
         let (text, ignored) = self.definition(journal).await.map_err(|error| Failure::new(error.whole()))?;
         let recipe = Recipe::read(name, &text, ignored.as_deref());
@@ -84,15 +84,16 @@ impl Client {
         let name = &self.options.dockerfile;
         let own = format!("{name}.dockerignore");
         let entry = journal.begin(&format!("[internal] load build definition from {name}"), self.build.id());
-        let loaded = match &self.options.context {
-            Place::Directory(_) => {
-                let files = vec![name.clone(), own.clone(), name.to_lowercase()];
-                let directory = self.options.dockerfile_directory.clone();
-                let selection = Selection { directory, follow: files, ..Selection::default() };
-                self.receive(selection, "transferring dockerfile:", &entry).await
-            }
-            _ => self.archive(journal).await,
-        };
+        let loaded =
+            match matches!(self.options.context, Place::Directory(_)) || self.options.has_own_dockerfile {
+                true => {
+                    let files = vec![name.clone(), own.clone(), name.to_lowercase()];
+                    let directory = self.options.dockerfile_directory.clone();
+                    let selection = Selection { directory, follow: files, ..Selection::default() };
+                    self.receive(selection, "transferring dockerfile:", &entry).await
+                }
+                false => self.archive(journal).await,
+            };
         let tree = entry.done(loaded)?.tree();
         let missing = || format!("failed to read dockerfile: open {name}: no such file or directory");
         let text = text_of(&tree, name)?.ok_or_else(|| Cause::Client(missing()))?;
@@ -135,9 +136,7 @@ impl Client {
 
     /// Gets the files behind a URL.
     async fn remote(&self, url: &str, journal: &Journal) -> Result<Arc<Context>> {
-        let keeps_git = self.options.build_args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR");
-        let keeps_git = keeps_git.is_some_and(|value| value == "1" || value == "true");
-        self.node.builder.remote_context(url, keeps_git, self, journal).await
+        self.node.builder.remote_context(url, keeps_git(&self.options), self, journal).await
     }
 
     async fn unpack(&self, id: &str) -> Result<Arc<Context>> {
@@ -243,6 +242,14 @@ impl Inputs for Client {
         Box::pin(async move {
             let folder =
                 SessionFolder { session: self.session().await?, store: Store::Cache(path.to_owned()) };
+            Ok(Arc::new(folder) as _)
+        })
+    }
+
+    fn layout_folder<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Folder>>> {
+        Box::pin(async move {
+            let folder =
+                SessionFolder { session: self.session().await?, store: Store::Layout(name.to_owned()) };
             Ok(Arc::new(folder) as _)
         })
     }

@@ -46,8 +46,7 @@ pub(super) fn targets(caches: &[Cache]) -> Result<Vec<CacheTarget>> {
 
 /// Whether the image itself is to be a cache.
 pub(super) fn is_inline(options: &Options, caches: &[Cache]) -> bool {
-    let argument = options.build_args.get("BUILDKIT_INLINE_CACHE");
-    argument.is_some_and(|value| value == "1" || value == "true")
+    super::recipe::is_set(options, "BUILDKIT_INLINE_CACHE")
         || caches.iter().any(|cache| cache.kind == "inline")
 }
 

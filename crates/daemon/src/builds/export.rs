@@ -1,5 +1,6 @@
 //! Brings finished images where the client wants them: to this node's images, to registries, or back to the client.
 
+mod blobs;
 mod files;
 
 use super::client::Client;
@@ -44,7 +45,7 @@ impl Export<'_> {
                 Target::Images { .. } => "exporting to image",
                 Target::Directory => "exporting to client directory",
                 Target::Archive => "exporting to client tarball",
-                Target::Image { .. } => "exporting to oci image format",
+                Target::Image { .. } | Target::Blobs { .. } => "exporting to oci image format",
             };
             let entry = self.journal.begin(title, &format!("{}:{}", self.build.id(), exporter.number));
             let done = tokio::select! {
@@ -95,6 +96,12 @@ impl Export<'_> {
             Target::Directory => self.send_directory(exporter.number, images).await,
             Target::Archive => self.send_archive(exporter.number, images).await,
             Target::Image { names, .. } => self.send_image(exporter.number, images, names).await,
+            Target::Blobs { names } => {
+                let top = self.send_blobs(images, names).await?;
+                (exported.digest, exported.descriptor) = (Some(top.digest), serde_json::to_value(top).ok());
+                exported.names.clone_from(names);
+                Ok(())
+            }
         }
     }
 
@@ -153,6 +160,13 @@ impl Export<'_> {
         let lent = self.node.lend(self.pass, images, &attest::wanted(self.client.options())?).await?;
         let content = self.node.images.save_as(&lent.ids, names, BTreeSet::new())?;
         self.send_file(number, content).await
+    }
+
+    /// Gives the descriptor of the image's manifest or index.
+    async fn send_blobs(&self, images: &[Arc<Built>], names: &[Reference]) -> Result<Descriptor> {
+        let session = self.build.session().await.map_err(|error| of_session(&error))?;
+        let lent = self.node.lend(self.pass, images, &attest::wanted(self.client.options())?).await?;
+        blobs::send(self.node.images.save_as(&lent.ids, names, BTreeSet::new())?, session).await
     }
 
     async fn send_file(&self, number: u32, content: mpsc::Receiver<io::Result<Bytes>>) -> Result<()> {

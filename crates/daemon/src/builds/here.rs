@@ -6,7 +6,7 @@ mod folder;
 
 pub use files::{Source, read_order};
 
-use super::recipe::{Recipe, platforms};
+use super::recipe::{Recipe, keeps_git, platforms};
 use super::{Node, attest, check, exchange, steps};
 use crate::daemon::Daemon;
 use crate::http::ApiError;
@@ -54,10 +54,11 @@ impl Inputs for Here {
         journal: &'a Journal,
     ) -> BoxFuture<'a, Result<Arc<Context>>> {
         Box::pin(async move {
-            let Some(name) = name else { return Ok(Arc::clone(&self.files.context)) };
-            if let Some(Place::Remote(url)) = self.options.contexts.get(name) {
-                return self.node.builder.remote_context(url, false, self, journal).await;
+            let place = name.map_or(Some(&self.options.context), |name| self.options.contexts.get(name));
+            if let Some(Place::Remote(url)) = place {
+                return self.node.builder.remote_context(url, keeps_git(&self.options), self, journal).await;
             }
+            let Some(name) = name else { return Ok(Arc::clone(&self.files.context)) };
             let missing = || Cause::Client(format!("there is no build context {name:?}")).into();
             self.files.contexts.get(name).cloned().ok_or_else(missing)
         })

@@ -4,12 +4,13 @@ use super::failure::failure;
 use super::{attest, exchange};
 use gantry_builder::error::Cause;
 use gantry_builder::files::tree::Tree;
-use gantry_builder::{Error, Fresh, Request, Result, Surroundings};
+use gantry_builder::{Error, Fresh, NamedImage, Request, Result, Surroundings};
 use gantry_buildkit::options::{CacheUse, Context, Network, Options};
 use gantry_buildkit::{Exporter, Failure, Order};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Dockerfile, Scope};
 use gantry_model::container::{HostAddress, NetworkMode, Ulimit};
+use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 use std::collections::BTreeMap;
@@ -121,22 +122,44 @@ pub(super) fn text_of(files: &Tree, name: &str) -> Result<Option<Vec<u8>>> {
     }
 }
 
+/// Whether a context from a repository has its folder `.git`.
+pub(super) fn keeps_git(options: &Options) -> bool {
+    is_set(options, "BUILDKIT_CONTEXT_KEEP_GIT_DIR")
+}
+
+/// Whether a build argument that is a switch is on.
+pub(super) fn is_set(options: &Options, argument: &str) -> bool {
+    options.build_args.get(argument).is_some_and(|value| value == "1" || value == "true")
+}
+
 /// The platforms that a client wants; the node's own unless it says otherwise.
 pub(super) fn platforms(options: &Options) -> Vec<Platform> {
     if options.platforms.is_empty() { vec![Platform::host()] } else { options.platforms.clone() }
 }
 
 /// The named contexts that are images.
-fn images(options: &Options) -> Result<BTreeMap<String, Reference>> {
-    let images = options.contexts.iter().filter_map(|(name, context)| match context {
-        Context::Image(image) => Some((name, image)),
-        _ => None,
-    });
-    let parse = |(name, image): (&String, &String)| match Reference::parse(image) {
-        Ok(reference) => Ok((name.clone(), reference.with_default_tag())),
-        Err(error) => Err(Cause::Client(format!("build context {name}: {error}")).into()),
+fn images(options: &Options) -> Result<BTreeMap<String, NamedImage>> {
+    let read = |(name, context): (&String, &Context)| {
+        let image = match context {
+            Context::Image(text) => Reference::parse(text)
+                .map(|reference| NamedImage::Reference(reference.with_default_tag()))
+                .map_err(|error| error.to_string()),
+            Context::Layout(text) => {
+                layout(text).ok_or_else(|| "expected oci-layout://NAME@DIGEST".to_owned())
+            }
+            _ => return None,
+        };
+        let image = image.map_err(|why| Cause::Client(format!("build context {name}: {why}")).into());
+        Some(image.map(|image| (name.clone(), image)))
     };
-    images.map(parse).collect()
+    options.contexts.iter().filter_map(read).collect()
+}
+
+/// Reads `NAME[:TAG]@DIGEST`. The client has looked the tag up.
+fn layout(text: &str) -> Option<NamedImage> {
+    let (name, digest) = text.split_once('@')?;
+    let folder = name.split(':').next()?.to_owned();
+    Some(NamedImage::Layout { folder, digest: Digest::parse(digest).ok()? })
 }
 
 fn surroundings(options: &Options, order: &Order) -> Surroundings {
@@ -159,5 +182,10 @@ fn surroundings(options: &Options, order: &Order) -> Surroundings {
         cgroup_parent: options.cgroup_parent.clone().unwrap_or_default(),
         allows_host_network: options.network == Network::Host || order.entitlements.contains("network.host"),
         allows_insecure: order.entitlements.contains("security.insecure"),
+        allowed_devices: order
+            .entitlements
+            .iter()
+            .filter_map(|one| Some(one.strip_prefix("device")?.to_owned()))
+            .collect(),
     }
 }

@@ -14,6 +14,9 @@ pub enum InvalidFile {
     /// No `FROM`.
     #[error("dockerfile contains no stages to build")]
     NoStages,
+    /// More instructions than anybody writes. Each takes memory many times its length.
+    #[error("a Dockerfile may have at most {0} instructions")]
+    TooLong(usize),
     /// A heredoc's end is missing.
     #[error("unterminated heredoc")]
     OpenHeredoc,

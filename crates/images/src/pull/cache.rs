@@ -9,7 +9,7 @@ use gantry_model::reference::Reference;
 use tokio::io::AsyncReadExt;
 
 use super::download::LayerTask;
-use super::{blocking, parse, with_sizes};
+use super::{blocking, choose_at, parse, with_sizes};
 use crate::cache::Folder;
 use crate::catalog::{Change, LATER, LayerRef, StepRecord, chain_of};
 use crate::client::{Access, Client, Registries, RegistryAuth};
@@ -75,7 +75,7 @@ impl Store {
         let reference = reference.clone().with_default_tag();
         let client = Client::open(&reference, Access::Pull, auth, registries).await?;
         let top = client.manifest(&reference.selector()).await?;
-        let (chosen, manifest) = self.choose(&client, &reference, &top, platform).await?;
+        let (chosen, manifest) = choose_at(&client, &reference, &top, platform).await?;
         super::verify::admit(&client, &reference, (&top, &chosen), registries).await?;
         let (config, _) = self.fetch_config(&client, &reference, &manifest).await?;
         let manifest = with_sizes(&client, manifest).await?;
@@ -136,7 +136,7 @@ impl Store {
         .await
     }
 
-    async fn take_layer_from(
+    pub(super) async fn take_layer_from(
         self: &Arc<Self>,
         folder: &dyn Folder,
         layer: &LayerRef,
@@ -150,8 +150,8 @@ impl Store {
         blocking("unpacking a layer", move || store.unpack_blob(&chain, &blob.digest, &diff_id)).await
     }
 
-    async fn copy_blob(&self, folder: &dyn Folder, blob: &Descriptor) -> Result<()> {
-        let failed = || Error::io("read from the folder of the cache", blob.digest.to_string());
+    pub(super) async fn copy_blob(&self, folder: &dyn Folder, blob: &Descriptor) -> Result<()> {
+        let failed = || Error::io("read from the client's folder", blob.digest.to_string());
         let mut content = folder.read(&blob.digest).await.map_err(failed())?.take(blob.size);
         let mut ingest = self.content.ingest()?;
         let mut piece = vec![0; PIECE];
@@ -168,8 +168,8 @@ impl Store {
 }
 
 /// Reads a small document from a folder.
-async fn document(folder: &dyn Folder, digest: &Digest, most: u64) -> Result<Vec<u8>> {
-    let failed = || Error::io("read from the folder of the cache", digest.to_string());
+pub(super) async fn document(folder: &dyn Folder, digest: &Digest, most: u64) -> Result<Vec<u8>> {
+    let failed = || Error::io("read from the client's folder", digest.to_string());
     let mut text = Vec::new();
     folder.read(digest).await.map_err(failed())?.take(most).read_to_end(&mut text).await.map_err(failed())?;
     if Digest::of(&text) == *digest {

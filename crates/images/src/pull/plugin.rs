@@ -80,7 +80,7 @@ impl Store {
         registries: &Registries,
     ) -> Result<PluginOffer> {
         let top = client.manifest(&reference.selector()).await?;
-        let (fetched, manifest) = self.choose(&client, reference, &top, &Platform::host()).await?;
+        let (fetched, manifest) = super::choose_at(&client, reference, &top, &Platform::host()).await?;
         super::verify::admit(&client, reference, (&top, &fetched), registries).await?;
         let wrong = |what| Error::Document { document: "manifest", image: reference.familiar(), what };
         if manifest.config.media_type != CONFIG_TYPE {

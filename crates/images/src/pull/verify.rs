@@ -87,7 +87,7 @@ impl Store {
     ) -> Result<Verified> {
         let top = client.manifest(&reference.selector()).await?;
         let platform = options.platform.clone().unwrap_or_else(Platform::host);
-        let (chosen, _) = self.choose(client, reference, &top, &platform).await?;
+        let (chosen, _) = super::choose_at(client, reference, &top, &platform).await?;
         let verified = check(client, reference, (&top, &chosen), &options.registries).await?;
         Ok(verified.ok_or_else(|| SignatureError::NoRule(reference.familiar()))?)
     }

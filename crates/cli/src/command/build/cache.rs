@@ -1,16 +1,13 @@
 //! `--cache-from` and `--cache-to`: build caches in registries, in folders of this machine, or in the image itself.
 
 use super::direct::Folders;
+use super::layout::{self, TAG, digest_in};
 use crate::error::{Error, Result};
 use crate::syntax;
 use gantry_api::build::{BuildOrder, Cache};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-
-/// The tag of a cache in a folder, unless the user names another one.
-const TAG: &str = "latest";
-const NAME: &str = "org.opencontainers.image.ref.name";
+use std::path::PathBuf;
 
 /// Adds the caches to an order. Folders are opened for the daemon.
 pub fn add(from: &[String], to: &[String], folders: &mut Folders, order: &mut BuildOrder) -> Result<()> {
@@ -52,19 +49,8 @@ pub fn finish(order: &[Cache], manifests: &BTreeMap<String, Value>) -> Result<()
     for (cache, manifest) in order.iter().filter_map(listed) {
         let folder = cache.attributes.get("dest").map(PathBuf::from).unwrap_or_default();
         let tag = cache.attributes.get("tag").map_or(TAG, String::as_str);
-        let mut entries = entries(&folder);
-        entries.retain(|entry| entry["annotations"][NAME] != tag);
-        let mut entry = manifest.clone();
-        entry["annotations"] = json!({NAME: tag});
-        entries.push(entry);
-        let index = json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": entries});
-        for (name, text) in [
-            ("index.json", index.to_string()),
-            ("oci-layout", r#"{"imageLayoutVersion":"1.0.0"}"#.to_owned()),
-        ] {
-            let path = folder.join(name);
-            std::fs::write(&path, text).map_err(Error::io(format!("write {}", path.display())))?;
-        }
+        let added = layout::add(&folder, manifest, tag);
+        added.map_err(Error::io(format!("write the index of {}", folder.display())))?;
     }
     Ok(())
 }
@@ -92,18 +78,6 @@ fn place(cache: &Cache, attribute: &str, text: &str) -> Result<PathBuf> {
     let given = cache.attributes.get(attribute).filter(|path| !path.is_empty());
     let missing = || Error::invalid(format!("invalid cache {text:?}: {attribute}= must name a folder"));
     given.map(PathBuf::from).ok_or_else(missing)
-}
-
-fn entries(folder: &Path) -> Vec<Value> {
-    let text = std::fs::read(folder.join("index.json")).unwrap_or_default();
-    let index: Map<String, Value> = serde_json::from_slice(&text).unwrap_or_default();
-    index.get("manifests").and_then(Value::as_array).cloned().unwrap_or_default()
-}
-
-/// The digest of the cache with this tag in a folder.
-fn digest_in(folder: &Path, tag: &str) -> Option<String> {
-    let entry = entries(folder).into_iter().find(|entry| entry["annotations"][NAME] == tag)?;
-    entry["digest"].as_str().map(str::to_owned)
 }
 
 #[cfg(test)]

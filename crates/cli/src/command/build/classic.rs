@@ -50,6 +50,11 @@ pub async fn build(order: &BuildOrder, source: Source, mode: Mode, context: &Con
             let query = query.set("remote", address).option("dockerfile", dockerfile);
             context.client.send(call.query(query)).await?
         }
+        Source::RemoteFiles { .. } => {
+            return Err(Error::invalid(
+                "this daemon takes the Dockerfile of a context at a URL from there: -f names one in it",
+            ));
+        }
         Source::Archive { beginning, dockerfile } => {
             let content = Cursor::new(beginning).chain(tokio::io::stdin());
             let query = query.option("dockerfile", dockerfile);

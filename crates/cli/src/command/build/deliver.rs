@@ -1,6 +1,7 @@
 //! Brings an image to the files that `--output` names.
 
 use super::layers::{Target, merge};
+use super::layout;
 use super::output::{Form, Output};
 use super::unpack::Unpacker;
 use crate::client::{Call, Query, frames, image_path};
@@ -25,7 +26,13 @@ pub async fn deliver(id: &str, names: &[String], output: &Output, context: &Cont
     let answer = context.client.send(call).await?;
     let archive = frames::reader(answer);
     match (output.form, &output.path) {
-        (Form::Image, path) => {
+        (Form::Layout, Some(path)) => {
+            let (names, archive, path) = (names.to_vec(), SyncIoBridge::new(archive), path.clone());
+            let act = format!("write the image to the folder {}", path.display());
+            let written = tokio::task::spawn_blocking(move || layout::write(archive, &names, &path)).await;
+            written.map_err(io::Error::other).flatten().map_err(Error::io(act))
+        }
+        (Form::Image | Form::Layout, path) => {
             let (names, archive) = (names.to_vec(), SyncIoBridge::new(archive));
             let (named, writer) =
                 pipe(move |to| name(archive, &names, to).map_err(Error::io("copy the image's archive")));
@@ -134,7 +141,7 @@ fn name_for_docker(manifest: &mut Value, names: &[String]) {
 }
 
 /// The index has an entry for each name.
-fn name_for_oci(index: &mut Value, names: &[String]) {
+pub fn name_for_oci(index: &mut Value, names: &[String]) {
     let Some(plain) = index.list("manifests").first().cloned().filter(|_| !names.is_empty()) else { return };
     let named = |name: &String| {
         let tag = Reference::parse(name).ok().and_then(|name| name.tag().map(str::to_owned));

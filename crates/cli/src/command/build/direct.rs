@@ -53,6 +53,11 @@ impl Folders {
                     order.contexts.insert(name.clone(), self.open(&path)?);
                     self.named.insert(name, path);
                 }
+                (name, Named::Layout { folder, digest }) => {
+                    let id = format!("layout-{}", self.open.len());
+                    order.options.insert(format!("context:{name}"), format!("oci-layout://{id}@{digest}"));
+                    order.caches.insert(id, self.open(&folder)?);
+                }
                 (name, Named::Elsewhere(address)) => {
                     order.options.insert(format!("context:{name}"), address);
                 }
@@ -105,9 +110,10 @@ fn archives(
     folders: &Folders,
     why: &str,
 ) -> Result<(impl AsyncRead + Send + Sync + 'static + use<>, Writer)> {
-    for (is_used, flag) in
-        [(!order.agents.is_empty(), "--ssh"), (!order.caches.is_empty(), "a cache of type local")]
-    {
+    for (is_used, flag) in [
+        (!order.agents.is_empty(), "--ssh"),
+        (!order.caches.is_empty(), "a cache of type local, or oci-layout://,"),
+    ] {
         if is_used {
             return Err(Error::invalid(format!(
                 "{flag} does not work here: {why}. It works with docker buildx build"

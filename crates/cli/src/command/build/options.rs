@@ -151,9 +151,16 @@ pub enum Named {
     Folder(PathBuf),
     /// An image or an address, which the daemon knows.
     Elsewhere(String),
+    /// An image in a folder of this machine.
+    Layout {
+        /// The folder.
+        folder: PathBuf,
+        /// The digest of its manifest or index.
+        digest: String,
+    },
 }
 
-/// Reads `NAME=FOLDER`, `NAME=docker-image://IMAGE` or `NAME=URL`.
+/// Reads `NAME=FOLDER`, `NAME=docker-image://IMAGE`, `NAME=oci-layout://FOLDER` or `NAME=URL`.
 pub fn named_context(text: &str) -> Result<(String, Named)> {
     const ELSEWHERE: [&str; 5] = ["docker-image://", "https://", "http://", "git://", "ssh://"];
     let bad = |why: &str| Error::invalid(format!("invalid --build-context {text:?}: {why}"));
@@ -165,8 +172,9 @@ pub fn named_context(text: &str) -> Result<(String, Named)> {
     if ELSEWHERE.iter().any(|scheme| value.starts_with(scheme)) {
         return Ok((name, Named::Elsewhere(value.to_owned())));
     }
-    if value.starts_with("oci-layout://") {
-        return Err(bad("load the image into the daemon, and name it as docker-image://IMAGE"));
+    if let Some(place) = value.strip_prefix("oci-layout://") {
+        let (folder, digest) = super::layout::find(place)?;
+        return Ok((name, Named::Layout { folder, digest }));
     }
     Ok((name, Named::Folder(value.into())))
 }

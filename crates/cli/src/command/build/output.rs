@@ -33,10 +33,19 @@ pub struct Output {
 pub enum Form {
     /// An archive that `load` reads. It is an OCI layout, too.
     Image,
+    /// The same as a folder.
+    Layout,
     /// An archive with the image's files.
     Archive,
     /// A folder with the image's files.
     Folder,
+}
+
+impl Form {
+    /// Whether it is the image itself, and not only its files.
+    pub fn is_image(self) -> bool {
+        matches!(self, Form::Image | Form::Layout)
+    }
 }
 
 impl Outputs {
@@ -69,7 +78,7 @@ impl Outputs {
             self.files.push(Output { form, path: (place != "-").then(|| place.into()) });
             return Ok(());
         }
-        let (mut kind, mut place) = (String::new(), None);
+        let (mut kind, mut place, mut is_packed) = (String::new(), None, true);
         for field in &fields {
             match field.split_once('=') {
                 Some(("type", value)) => value.clone_into(&mut kind),
@@ -79,16 +88,21 @@ impl Outputs {
                 Some(("rewrite-timestamp", value)) => {
                     self.rewrites_times |= syntax::boolean("rewrite-timestamp", value)?;
                 }
+                Some(("tar", value)) => is_packed = syntax::boolean("tar", value)?,
                 // Images always have these forms.
-                Some(("oci-mediatypes" | "unpack", _)) | Some(("tar", "true")) => {}
+                Some(("oci-mediatypes" | "unpack", _)) => {}
                 _ => {
                     return Err(bad(&format!(
-                        "{field:?} is not type=, dest=, name=, push= or rewrite-timestamp="
+                        "{field:?} is not type=, dest=, name=, push=, tar= or rewrite-timestamp="
                     )));
                 }
             }
         }
         let form = match (kind.as_str(), &place) {
+            ("docker" | "oci", Some(place)) if !is_packed && place != "-" => Form::Layout,
+            ("docker" | "oci", _) if !is_packed => {
+                return Err(bad("with tar=false, dest= must name a folder"));
+            }
             ("image" | "registry", None) | ("docker", None) => {
                 self.is_kept = true;
                 self.is_pushed |= kind == "registry";

@@ -33,6 +33,13 @@ pub enum Source {
         /// The Dockerfile in it.
         dockerfile: Option<String>,
     },
+    /// The same, with a Dockerfile from standard input.
+    RemoteFiles {
+        /// Its address.
+        address: String,
+        /// The Dockerfile.
+        recipe: Recipe,
+    },
 }
 
 /// A Dockerfile that was read here.
@@ -64,9 +71,7 @@ impl Source {
             return Err(Error::Io { act, source });
         }
         if file == Some("-") {
-            return Err(Error::invalid(
-                "a build context at a URL has its own Dockerfile: -f names one in it",
-            ));
+            return Ok(Source::RemoteFiles { address: context.to_owned(), recipe: Recipe::of_input(input)? });
         }
         Ok(Source::Remote { address: context.to_owned(), dockerfile })
     }
@@ -106,6 +111,12 @@ fn is_archive(beginning: &[u8]) -> bool {
 }
 
 impl Recipe {
+    fn of_input(input: &mut dyn Read) -> Result<Recipe> {
+        let mut bytes = Vec::new();
+        input.read_to_end(&mut bytes).map_err(Error::io("read the Dockerfile from standard input"))?;
+        Ok(Recipe { text: String::from_utf8_lossy(&bytes).into_owned(), ..Recipe::default() })
+    }
+
     fn find(context: &Path, file: Option<&str>, input: &mut dyn Read) -> Result<Recipe> {
         let ignored = |own: Option<PathBuf>| {
             let own = own.map(|path| read(&path)).transpose()?.flatten();
@@ -115,10 +126,7 @@ impl Recipe {
             }
         };
         if file == Some("-") {
-            let mut bytes = Vec::new();
-            input.read_to_end(&mut bytes).map_err(Error::io("read the Dockerfile from standard input"))?;
-            let text = String::from_utf8_lossy(&bytes).into_owned();
-            return Ok(Recipe { path: None, text, ignored: ignored(None)? });
+            return Ok(Recipe { ignored: ignored(None)?, ..Recipe::of_input(input)? });
         }
         let candidates = match file {
             Some(file) => vec![PathBuf::from(file)],

@@ -1,0 +1,119 @@
+//! The flags of `docker build` act, and buildx's other commands answer.
+
+use crate::Bench;
+use crate::project::Project;
+use acceptance::nodes::IMAGE;
+use acceptance::suite::Case;
+use acceptance::wait;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+/// The cases.
+pub const CASES: &[Case<Bench>] = &[
+    ("flags_shape_the_steps", flags_shape_the_steps),
+    ("questions_are_answered_without_a_build", questions_are_answered_without_a_build),
+    ("a_result_goes_to_several_places_or_none", a_result_goes_to_several_places_or_none),
+    ("a_step_reaches_the_clients_agent", a_step_reaches_the_clients_agent),
+    ("a_foreign_step_says_what_to_install", a_foreign_step_says_what_to_install),
+    ("buildx_shows_the_builder_and_its_history", buildx_shows_the_builder_and_its_history),
+];
+
+fn has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is missing in:\n{text}");
+    }
+}
+
+fn flags_shape_the_steps(bench: &Bench) {
+    let text = format!(
+        "FROM {IMAGE} AS kept\nRUN cat /proc/sys/kernel/random/uuid >/kept\n\
+         FROM kept AS anew\nRUN cat /proc/sys/kernel/random/uuid >/anew; (cat /etc/hosts /proc/mounts /proc/net/dev; ulimit -n) >/seen\n\
+         FROM anew\nRUN exit 1\n"
+    );
+    let project = Project::new("wrong").with("other/File", &text);
+    for docker in [bench.docker(), bench.gantry()] {
+        let arguments = format!(
+            "-t shaped -f {}/other/File --target anew --no-cache-filter anew --add-host db=192.0.2.7 --shm-size 3m \
+             --ulimit nofile=321:654 --network none",
+            project.path().display()
+        );
+        let build = || {
+            project.build(&docker, &arguments);
+            ["kept", "anew", "seen"].map(|name| bench.gantry().ok(&format!("run --rm shaped cat /{name}")))
+        };
+        let (first, second) = (build(), build());
+        assert!(first[0] == second[0] && first[1] != second[1], "{first:?} {second:?}");
+        has(&first[2], &["192.0.2.7\tdb", "size=3072k", "\n321"]);
+        assert!(!first[2].contains("eth0"), "{}", first[2]);
+    }
+    // Only --pull sees that the registry has another image under the name.
+    let (docker, base) = (bench.docker(), format!("{}/base:1", bench.nodes.registry()));
+    Project::new(&format!("FROM {IMAGE}\nRUN echo there >/f\n"))
+        .build(&docker, &format!("-o type=registry,name={base}"));
+    Project::new(&format!("FROM {IMAGE}\nRUN echo here >/f\n")).build(&docker, &format!("-t {base}"));
+    for (flag, expected) in [("", "here"), ("--pull", "there")] {
+        Project::new(&format!("FROM {base}\n")).build(&docker, &format!("-t shaped {flag}"));
+        assert_eq!(docker.ok("run --rm shaped cat /f"), expected);
+    }
+}
+
+fn questions_are_answered_without_a_build(bench: &Bench) {
+    let project = Project::new(&format!(
+        "# tools makes the tools\nFROM {IMAGE} as tools\n# LEVEL says how much\nARG LEVEL=3\nRUN exit $LEVEL\n"
+    ));
+    for docker in [bench.docker(), bench.gantry()] {
+        let answer = project.try_build(&docker, "--check");
+        assert_eq!(answer.code, 1, "{}", answer.err);
+        has(&answer.out, &["FromAsCasing", "2 | >>> FROM"]);
+        has(&project.build(&docker, "--call outline"), &["LEVEL", "says how much"]);
+        has(&project.build(&docker, "--call targets"), &["tools (default)", "makes the tools"]);
+    }
+}
+
+fn a_result_goes_to_several_places_or_none(bench: &Bench) {
+    let (docker, project) = (bench.docker(), Project::new("FROM scratch\nCOPY f /f\n").with("f", "one"));
+    let images = docker.ok("images -qa");
+    project.build(&docker, "-o type=cacheonly");
+    assert_eq!(docker.ok("images -qa"), images);
+    let (folder, archive) = (bench.nodes.path("several"), bench.nodes.path("several.tar"));
+    let places = format!("-o type=local,dest={} -o type=tar,dest={}", folder.display(), archive.display());
+    has(&project.build(&docker, &format!("{places} -o type=image,name=several")), &["CACHED"]);
+    assert!(folder.join("f").exists() && archive.metadata().is_ok_and(|file| file.len() > 0));
+    docker.ok("rmi several");
+}
+
+fn a_step_reaches_the_clients_agent(bench: &Bench) {
+    let socket = bench.nodes.path("agent.sock");
+    let mut agent = Command::new("ssh-agent");
+    let mut agent = agent.arg("-Da").arg(&socket).stdout(Stdio::null()).spawn().expect("ssh-agent");
+    wait::until("the agent listens", Duration::from_secs(10), || wait::that(socket.exists(), "no socket"));
+    let project =
+        Project::new(&format!("FROM {IMAGE}\nRUN --mount=type=ssh,required=true test -S $SSH_AUTH_SOCK\n"));
+    let with = project.try_build(&bench.docker(), &format!("--no-cache --ssh default={}", socket.display()));
+    agent.kill().and_then(|()| agent.wait()).expect("the end of the agent");
+    assert_eq!(with.code, 0, "{}", with.err);
+    assert_ne!(project.try_build(&bench.docker(), "--no-cache").code, 0);
+}
+
+/// No emulator exists for this platform.
+fn a_foreign_step_says_what_to_install(bench: &Bench) {
+    let project = Project::new("FROM scratch\nCOPY --chmod=755 program /\nRUN [\"/program\"]\n")
+        .with("program", "\x7fELF");
+    let answer = project.try_build(&bench.docker(), "--platform linux/mips");
+    has(&answer.err, &["can't run programs for linux/mips", "qemu-user-static"]);
+}
+
+fn buildx_shows_the_builder_and_its_history(bench: &Bench) {
+    let docker = bench.docker();
+    has(&docker.ok("buildx ls"), &["default", "running", "linux/amd64"]);
+    has(&docker.ok("buildx inspect"), &["Driver:", "linux/386"]);
+    Project::new(&format!("FROM {IMAGE}\nRUN echo $((6 * 7))-remembered\n")).build(&docker, "--no-cache");
+    let newest =
+        || docker.ok("buildx history ls --format {{.Ref}}").lines().next().unwrap_or_default().to_owned();
+    let build = newest();
+    let logs = docker.try_run(["buildx", "history", "logs", &build]);
+    has(&(logs.out + &logs.err), &["42-remembered"]);
+    has(&docker.ok(&format!("buildx history inspect {build}")), &["Duration:", "Build Steps:"]);
+    docker.ok(&format!("buildx history rm {build}"));
+    assert_ne!(newest(), build);
+}

@@ -1,0 +1,106 @@
+//! Contexts that are no folder of the client.
+
+use crate::Bench;
+use crate::project::Project;
+use acceptance::nodes::IMAGE;
+use acceptance::suite::Case;
+use acceptance::wait;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+/// The cases.
+pub const CASES: &[Case<Bench>] = &[
+    ("a_context_is_a_repository_a_url_or_the_input", a_context_is_a_repository_a_url_or_the_input),
+    ("bake_reads_a_remote_definition", bake_reads_a_remote_definition),
+];
+
+const GIT: &str = "git://127.0.0.1:9419/shop.git";
+const WEB: &str = "http://127.0.0.1:8419";
+
+/// A project that the node reaches as a repository, as an archive, and file by file.
+struct Served {
+    files: Project,
+    servers: [Child; 2],
+}
+
+impl Served {
+    fn start(bench: &Bench) -> Served {
+        let copies = format!("FROM {IMAGE}\nCOPY f /f\n");
+        let bake = r#"{"target":{"default":{"tags":["remote"]},"deep":{"context":"deep","tags":["remote"]},
+            "both":{"dockerfile":"Both","contexts":{"more":"deep"},"tags":["remote"]}}}"#;
+        let inline = format!(
+            r#"{{"target":{{"default":{{"dockerfile-inline":"FROM {IMAGE}\nRUN echo inline >/f","tags":["remote"]}}}}}}"#
+        );
+        let files = Project::new(&format!("FROM {IMAGE}\nRUN echo alone >/f\n")).with("bake.json", &inline);
+        let files =
+            files.with("shop/Dockerfile", &copies).with("shop/f", "top").with("shop/docker-bake.json", bake);
+        let files = files.with("shop/deep/Dockerfile", &copies).with("shop/deep/f", "deep");
+        let files = files.with("shop/Both", &format!("FROM {IMAGE}\nCOPY --from=more f /f\n"));
+        let script = "cd shop && tar czf ../shop.tgz . && git init -qb main && git add . && \
+                      git -c user.name=a -c user.email=a@example.org commit -qm first && git clone -q --bare . ../shop.git";
+        let made = wait::output(Command::new("sh").args(["-c", script]).current_dir(files.path()));
+        assert!(made.as_ref().is_ok_and(|made| made.status.success()), "{made:?}");
+        let exec_path = wait::output(Command::new("git").arg("--exec-path")).expect("git").stdout;
+        // `git daemon` would start this as a child, which a kill does not reach.
+        let mut git = Command::new(format!("{}/git-daemon", String::from_utf8_lossy(&exec_path).trim()));
+        git.args(["--listen=127.0.0.1", "--port=9419", "--reuseaddr", "--export-all"]);
+        git.arg(format!("--base-path={}", files.path().display())).stderr(Stdio::null());
+        let mut web = Command::new(acceptance::image::busybox());
+        web.args(["httpd", "-f", "-p", "127.0.0.1:8419", "-h"]).arg(files.path());
+        let served = Served { servers: [git, web].map(|server| bench.nodes.spawn_on(1, server)), files };
+        for address in ["127.0.0.1:9419", "127.0.0.1:8419"] {
+            let connect = || bench.nodes.connect_on(1, address).map_err(|error| error.to_string());
+            wait::until(address, Duration::from_secs(10), connect);
+        }
+        served
+    }
+}
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        for server in &mut self.servers {
+            let _ended = server.kill().and_then(|()| server.wait());
+        }
+    }
+}
+
+fn a_context_is_a_repository_a_url_or_the_input(bench: &Bench) {
+    let served = Served::start(bench);
+    let archive = std::fs::read(served.files.path().join("shop.tgz")).expect("the archive");
+    let own = format!("FROM {IMAGE}\nCOPY deep/f /f\n");
+    let named = format!("FROM {IMAGE}\nCOPY --from=more f /f\n");
+    let alone = format!("FROM {IMAGE}\nRUN echo typed >/f\n");
+    let cases = [
+        (GIT.to_owned(), &[][..], "top"),
+        (format!("{GIT}#main:deep"), &[], "deep"),
+        (format!("{WEB}/shop.tgz"), &[], "top"),
+        (format!("{WEB}/Dockerfile"), &[], "alone"),
+        ("-".to_owned(), &archive, "top"),
+        ("-".to_owned(), alone.as_bytes(), "typed"),
+        (format!("-f - {GIT}"), own.as_bytes(), "deep"),
+        (format!("-f - --build-context more={GIT}#main:deep {WEB}/shop.tgz"), named.as_bytes(), "deep"),
+    ];
+    for docker in [bench.docker(), bench.gantry()] {
+        for (arguments, input, expected) in &cases {
+            let answer = docker.with_input(&format!("build -t remote {arguments}"), input);
+            assert_eq!(answer.code, 0, "{arguments}: {}", answer.err);
+            assert_eq!(bench.gantry().ok("run --rm remote cat /f"), *expected, "{arguments}");
+            bench.gantry().ok("rmi remote");
+        }
+        let answer = docker.fails(&format!("build {GIT}#none"));
+        assert!(answer.err.contains("does not contain ref none"), "{}", answer.err);
+    }
+}
+
+fn bake_reads_a_remote_definition(bench: &Bench) {
+    let (_served, docker) = (Served::start(bench), bench.docker());
+    let (deep, both, file) = (format!("{GIT} deep"), format!("{GIT} both"), format!("{WEB}/bake.json"));
+    let empty = tempfile::tempdir().expect("a folder");
+    for (arguments, expected) in [(GIT, "top"), (&deep, "deep"), (&both, "deep"), (&file, "inline")] {
+        let mut bake = docker.command(["buildx", "bake"].into_iter().chain(arguments.split(' ')));
+        let baked = wait::output(bake.current_dir(empty.path())).expect("docker");
+        assert!(baked.status.success(), "{arguments}: {}", String::from_utf8_lossy(&baked.stderr));
+        assert_eq!(docker.ok("run --rm remote cat /f"), expected, "{arguments}");
+        docker.ok("rmi remote");
+    }
+}

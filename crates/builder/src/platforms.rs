@@ -1,0 +1,64 @@
+//! The platforms whose programs run on this host: its own, and those for which the kernel has an emulator.
+//!
+//! See the kernel's Documentation/admin-guide/binfmt-misc.rst, and elf(5) for the header that a handler matches.
+
+use gantry_model::platform::Platform;
+
+const HANDLERS: &str = "/proc/sys/fs/binfmt_misc";
+
+/// `EI_CLASS` and `EI_DATA`, then `e_machine`, as the hex digits of a handler's magic, with the architecture and its variant.
+const MACHINES: [(&str, &str, &str, Option<&str>); 10] = [
+    ("0201", "3e00", "amd64", None),
+    ("0101", "0300", "386", None),
+    ("0201", "b700", "arm64", None),
+    ("0101", "2800", "arm", Some("v7")),
+    ("0101", "2800", "arm", Some("v6")),
+    ("0201", "f300", "riscv64", None),
+    ("0201", "1500", "ppc64le", None),
+    ("0202", "0016", "s390x", None),
+    ("0201", "0800", "mips64le", None),
+    ("0201", "0201", "loong64", None),
+];
+
+/// The platforms that a `RUN` works for, the host's own first.
+pub fn platforms() -> Vec<Platform> {
+    let mut all = vec![Platform::host()];
+    if cfg!(target_arch = "x86_64") {
+        all.push(Platform::new("linux", "386", None));
+    }
+    let handlers = std::fs::read_dir(HANDLERS).into_iter().flatten().flatten();
+    let handlers: Vec<String> =
+        handlers.filter_map(|file| std::fs::read_to_string(file.path()).ok()).collect();
+    for (class, machine, architecture, variant) in MACHINES {
+        let platform = Platform::new("linux", architecture, variant);
+        if !all.contains(&platform) && handlers.iter().any(|handler| emulates(handler, class, machine)) {
+            all.push(platform);
+        }
+    }
+    all
+}
+
+/// Whether a handler runs such programs in containers. Without the flag F the kernel would look for the emulator in the image.
+fn emulates(handler: &str, class: &str, machine: &str) -> bool {
+    let field = |name: &str| handler.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
+    let header = field("magic 7f454c46");
+    handler.starts_with("enabled")
+        && field("flags: ").contains('F')
+        && header.starts_with(class)
+        && header.get(28..32) == Some(machine)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_handler_counts_if_it_is_on_and_its_emulator_is_loaded() {
+        let handler = "enabled\ninterpreter /usr/libexec/qemu-binfmt/aarch64-binfmt-P\nflags: POCF\noffset 0\n\
+                       magic 7f454c460201010000000000000000000200b700\nmask ffffffffffffff00fffffffffffffffffeffffff\n";
+        assert!(emulates(handler, "0201", "b700"));
+        assert!(!emulates(handler, "0201", "f300") && !emulates(handler, "0101", "b700"));
+        assert!(!emulates(&handler.replace("POCF", "POC"), "0201", "b700"));
+        assert!(!emulates(&handler.replace("enabled", "disabled"), "0201", "b700"));
+    }
+}

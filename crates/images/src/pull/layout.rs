@@ -1,0 +1,85 @@
+//! An image in a folder outside this node (an OCI layout), with which a build begins.
+
+use std::sync::Arc;
+
+use gantry_model::digest::Digest;
+use gantry_model::platform::Platform;
+use gantry_model::reference::Reference;
+
+use super::cache::document;
+use super::{blocking, check_is_image, check_layers, choose, parse};
+use crate::cache::Folder;
+use crate::catalog::{Change, LATER, LayerRef, StepRecord, chain_of};
+use crate::client::Fetched;
+use crate::error::{Error, Result};
+use crate::oci::{ImageConfig, MAX_CONFIG, MAX_MANIFEST};
+use crate::store::{Store, lock};
+
+/// An image of which only the layers are here. It has no name, and is not among the node's images.
+#[derive(Debug)]
+pub struct LayoutImage {
+    /// The digest of its manifest.
+    pub manifest: Digest,
+    /// Its configuration.
+    pub config: ImageConfig,
+    /// Its layers, lowest first. They are unpacked.
+    pub layers: Vec<LayerRef>,
+}
+
+impl Store {
+    /// Reads the image that the manifest or index `top` has for a platform. Its layers are kept in the build cache, under
+    /// the key that `key` makes of its manifest's digest.
+    pub async fn image_in_folder(
+        self: &Arc<Self>,
+        folder: &dyn Folder,
+        (top, platform): (&Digest, &Platform),
+        key: impl FnOnce(Digest) -> Digest,
+    ) -> Result<LayoutImage> {
+        let name = Reference::parse("oci-layout")?.with_digest(*top);
+        let read = |digest: Digest| async move {
+            let content = document(folder, &digest, MAX_MANIFEST).await?;
+            Ok(Fetched { media_type: String::new(), digest, content })
+        };
+        let (chosen, manifest) = choose(read, &name, &read(*top).await?, platform).await?;
+        check_is_image(&name, &manifest)?;
+        let config = document(folder, &manifest.config.digest, MAX_CONFIG).await?;
+        let config: ImageConfig = parse(&config, "configuration", &name)?;
+        check_layers(&name, &manifest, &config)?;
+        let pairs = manifest.layers.into_iter().zip(config.rootfs.diff_ids.iter().copied());
+        let layers: Vec<LayerRef> = pairs.map(|(blob, diff_id)| LayerRef { blob, diff_id }).collect();
+        let key = key(chosen.digest);
+        if self.step(&key).is_some() {
+            let store = Arc::clone(self);
+            blocking("noting the use of an image", move || store.note_use(&[key])).await?;
+        } else if !layers.is_empty() {
+            self.keep_layers(folder, key, layers.clone(), format!("FROM {}", name.familiar())).await?;
+        }
+        Ok(LayoutImage { manifest: chosen.digest, config, layers })
+    }
+
+    async fn keep_layers(
+        self: &Arc<Self>,
+        folder: &dyn Folder,
+        key: Digest,
+        layers: Vec<LayerRef>,
+        description: String,
+    ) -> Result<()> {
+        let lease = self.narrow_lease();
+        lock(&self.leases).claim_for_builds(key, &layers);
+        self.make_room(&lease, &layers).await;
+        let chain = chain_of(&layers);
+        for (layer, id) in layers.iter().zip(&chain) {
+            // A digest is no secret. Who knows only that must not get a layer that somebody else has brought.
+            self.copy_blob(folder, &layer.blob).await?;
+            self.take_layer_from(folder, layer, *id).await?;
+        }
+        let store = Arc::clone(self);
+        blocking("recording the layers of an image", move || {
+            store.complete_layers(&chain)?;
+            let size = |id| store.catalog.read().layers.get(id).map(|layer| layer.size);
+            let record = StepRecord::new(layers, description, chain.iter().filter_map(size).sum());
+            store.catalog.change_loosely(LATER, |_| Ok::<_, Error>((vec![Change::PutStep(key, record)], ())))
+        })
+        .await
+    }
+}
