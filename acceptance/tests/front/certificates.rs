@@ -1,8 +1,8 @@
 //! Certificates: ordered from a real ACME server (pebble), or brought by the user.
 
 use crate::answers;
-use acceptance::cluster::SOON;
-use acceptance::nodes::Nodes;
+use acceptance::cluster::{SOON, with_image};
+use acceptance::nodes::{Nodes, Setup};
 use acceptance::programs::Programs;
 use acceptance::suite::Case;
 use acceptance::{newest, wait};
@@ -22,6 +22,7 @@ const LONG: u32 = 90 * 86_400;
 
 pub const CASES: &[Case<Nodes>] = &[
     ("certificates come by themselves, and requests without TLS are sent on", by_themselves),
+    ("a certificate comes by TLS-ALPN-01 where port 80 is closed", by_alpn),
     ("a certificate that the user brings is used", brought),
 ];
 
@@ -120,6 +121,18 @@ fn by_themselves(nodes: &Nodes) {
     for secret in docker.ok("secret ls -q").lines() {
         docker.ok(&format!("secret rm {secret}"));
     }
+}
+
+fn by_alpn(_: &Nodes) {
+    let flags = ["--acme-email=admin@shop.example", "--acme-server", PEBBLE, "--front-listen=off"];
+    let nodes = &with_image(Setup::new("alpn", 2).flags(&flags).up());
+    let _servers = pebble(nodes, LONG);
+    let _shop = nodes.service("shop").flags("--label gantry.http.host=www.shop.example").create();
+    wait::until("there is a certificate", 2 * SOON, || {
+        let issuer = issuer(nodes, 2, "www.shop.example")?;
+        wait::that(issuer.contains("Pebble"), format!("{issuer}\n{}", log(nodes)))
+    });
+    assert!(crate::ask(nodes, 2, "www.shop.example", "").is_err_and(|why| why.contains("refused")));
 }
 
 fn log(nodes: &Nodes) -> String {

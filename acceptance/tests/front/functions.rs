@@ -73,14 +73,15 @@ fn cgi(nodes: &Nodes) {
 }
 
 fn failures(nodes: &Nodes) {
-    let script = "read what; echo said $what >&2; case $what in fail) exit 3;; hang) sleep 60;; flood) yes;; esac; echo $what";
+    let script = "read what; echo said $what >&2; case $what in fail) exit 3;; hang) sleep 60;; flood) yes;; eat) exec busybox dd if=/dev/zero of=/dev/null bs=200M count=1;; esac; echo $what";
     let labels = "--label gantry.function=stdio --label gantry.http.host=odd.example";
-    let limits = "--label gantry.function.timeout=3s --label gantry.function.at-once=1";
+    let limits = "--label gantry.function.timeout=3s --label gantry.function.at-once=1 --limit-memory 32m";
     let odd = nodes.service("odd").flags(labels).flags(limits).runs_script(script).create();
     answers(nodes, "odd.example", "fine\n", "fine\n");
     let doors = [door(nodes, 1), door(nodes, 2)];
     let why = |body: &str| post_at(&doors[0], "odd.example", "", body).expect_err("it fails");
     assert!(why("fail\n").contains("exit code 3"), "{}", why("fail\n"));
+    assert!(why("eat\n").contains("exit code 137"), "{}", why("eat\n"));
     std::thread::scope(|scope| {
         let hangs = scope.spawn(|| why("hang\n"));
         std::thread::sleep(Duration::from_millis(1500));

@@ -18,7 +18,7 @@ use acceptance::traffic::{Ask, Traffic};
 use acceptance::{request, wait};
 use certificates::PEBBLE;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const CASES: &[Case<Nodes>] = &[
     ("every node answers for a host name, wherever the tasks are", every_node_answers),
@@ -163,8 +163,11 @@ fn routers(nodes: &Nodes, node: usize) -> Vec<i32> {
 }
 
 fn killed_router(nodes: &Nodes) {
-    let _web = nodes.service("web").replicas(2).flags("--label gantry.http.host=web.example").create();
+    let place = format!("--constraint node.hostname!={}", nodes.hostname(2));
+    let _web =
+        nodes.service("web").replicas(2).flags("--label gantry.http.host=web.example").flags(&place).create();
     answers(nodes, "web.example");
+    let others = Traffic::start(asks(nodes, &[1, 3], "web.example", ""), failed);
     let before = routers(nodes, 2);
     assert_eq!(before.len(), 1, "{before:?}");
     let address = format!("{}:80", nodes.address(2));
@@ -176,6 +179,7 @@ fn killed_router(nodes: &Nodes) {
         _ => None,
     };
     let traffic = Traffic::start(vec![one], refused);
+    let killed = Instant::now();
     for pid in &before {
         let pid = rustix::process::Pid::from_raw(*pid).expect("a process");
         rustix::process::kill_process(pid, rustix::process::Signal::KILL).expect("it is killed");
@@ -185,8 +189,10 @@ fn killed_router(nodes: &Nodes) {
         wait::that(now.len() == 1 && now != before, format!("{now:?}"))
     });
     wait::until("it answers", Duration::from_secs(5), || ask(nodes, 2, "web.example", "").map(drop));
-    let (count, complaints) = traffic.stop();
-    assert!(complaints.is_empty(), "{count} requests, {complaints:?}");
+    println!("  it answered again after {} ms", killed.elapsed().as_millis());
+    for (count, complaints) in [traffic.stop(), others.stop()] {
+        assert!(complaints.is_empty(), "{count} requests, {complaints:?}");
+    }
 }
 
 fn restarted_daemon(nodes: &Nodes) {

@@ -19,8 +19,8 @@ fn has_one(nodes: &Nodes, node: usize, host: &str) -> Result<(), String> {
 }
 
 fn renewed(nodes: &Nodes) {
-    // It is renewed after 18 seconds, and the managers may take some more.
-    let _servers = pebble(nodes, 27);
+    // It is renewed after 28 seconds. The managers look every three seconds, and the order takes some more.
+    let _servers = pebble(nodes, 42);
     let _shop = nodes.service("fresh").flags("--label gantry.http.host=fresh.example").create();
     for node in [2, 3] {
         wait::until("there is a certificate", SOON, || has_one(nodes, node, "fresh.example"));

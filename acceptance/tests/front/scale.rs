@@ -1,7 +1,7 @@
 //! Services whose number of tasks follows their requests.
 
 use crate::{answers, ask, told};
-use acceptance::cluster::{SOON, image};
+use acceptance::cluster::{SOON, image, values};
 use acceptance::nodes::Nodes;
 use acceptance::suite::Case;
 use acceptance::traffic::{Ask, Traffic};
@@ -25,7 +25,8 @@ fn number(nodes: &Nodes, service: &str) -> u64 {
 fn to_zero_and_back(nodes: &Nodes) {
     let flags = "--label gantry.http.host=rare.example --label gantry.scale.min=0 --label gantry.scale.max=3";
     let calm = "--label gantry.scale.idle=2s --label gantry.scale.calm=1s";
-    let rare = nodes.service("rare").flags(flags).flags(calm).create();
+    // It may be idle for long enough before its first task runs.
+    let rare = nodes.service("rare").flags(flags).flags(calm).submit();
     answers(nodes, "rare.example");
     wait::until("it has no task", SOON, || {
         let left = rare.containers();
@@ -60,6 +61,8 @@ fn grows_and_shrinks(nodes: &Nodes) {
     let traffic = Traffic::start((0..8).map(|_| one()).collect(), failed);
     wait::until("it has grown", SOON, || wait::that(number(nodes, "sale") == 4, "not yet"));
     sale.await_tasks(4);
+    let told = nodes.cli(1).try_run(["service", "ps", "sale"]).err;
+    assert!(told.contains("sale is scaled to 4: ") && told.contains("requests"), "{told}");
     // The stock client waits for as many tasks as there are, not for the user's number.
     nodes.docker(1).ok("service update --detach=false --label-add a=b sale");
     let (count, complaints) = traffic.stop();
@@ -71,7 +74,7 @@ fn grows_and_shrinks(nodes: &Nodes) {
 fn woken_by_a_connection(nodes: &Nodes) {
     let _network = nodes.overlay("inner", "");
     let flags = "--label gantry.scale.min=0 --label gantry.scale.max=2 --label gantry.scale.idle=2s --label gantry.scale.calm=1s";
-    let store = nodes.service("store").network("inner").publish("7000:80").flags(flags).create();
+    let store = nodes.service("store").network("inner").publish("7000:80").flags(flags).submit();
     let _client = nodes.service("client").network("inner").create();
     let asleep = || {
         wait::until("it has no task", SOON, || {
@@ -101,8 +104,14 @@ fn woken_by_a_connection(nodes: &Nodes) {
     let url = format!("http://{}/", vip.and_then(|vip| vip.split('/').next()).expect("a virtual address"));
     let stranger = nodes.docker(node).try_run(["run", "--rm", &image(nodes), "/sample-server", "get", &url]);
     assert!(stranger.code != 0 && !stranger.out.contains("host="), "{stranger:?}");
+    // It may have fallen asleep meanwhile, and that task may still be ending.
+    let served = wait::until("one task serves", SOON, || {
+        let answer = request::get_within(SOON, &format!("{}:7000", nodes.address(2)), "store", "")?;
+        let served = store.containers();
+        let is_awake = served == values(&answer, "host") && number(nodes, "store") == 1;
+        wait::that(is_awake, format!("{served:?} {answer}")).map(|()| served)
+    });
     // Connections keep it awake, open ones and short ones.
-    let served = store.containers();
     for _ in 0..10 {
         let short = request::get_at(&format!("{}:7000", nodes.address(2)), "store", "");
         assert!(short.is_ok(), "{short:?}");
@@ -119,7 +128,7 @@ fn woken_by_a_connection(nodes: &Nodes) {
 
 fn grows_with_processor_time(nodes: &Nodes) {
     let policy = "--label gantry.scale.max=3 --label gantry.scale.cpu=50% --limit-cpu 0.2";
-    let _busy = nodes.service("busy").flags(policy).runs_script("while :; do :; done").create();
+    let _busy = nodes.service("busy").flags(policy).runs_script("while :; do :; done").submit();
     wait::until("it has grown", SOON, || wait::that((2..=3).contains(&number(nodes, "busy")), "not yet"));
     let why = nodes.docker(1).inspect("busy")["GantryScale"]["Reason"].to_string();
     assert!(why.contains("processors in use"), "{why}");
@@ -134,7 +143,7 @@ fn follows_a_figure(nodes: &Nodes) {
     let address = format!("gantry.scale.metric=http://{}:7100/", nodes.address(1));
     let policy =
         "--label gantry.scale.max=5 --label gantry.scale.metric-each=20 --label gantry.scale.calm=1s";
-    let _work = nodes.service("work").flags(policy).flag("--label", &address).create();
+    let _work = nodes.service("work").flags(policy).flag("--label", &address).submit();
     wait::until("it has grown", SOON, || wait::that(number(nodes, "work") == 3, "not yet"));
     drop(figure);
     wait::until("it says why it stays as it is", SOON, || {
@@ -149,7 +158,7 @@ fn ready_in_time(nodes: &Nodes) {
         .service("midnight")
         .flags("--label gantry.scale.max=4 --label gantry.scale.zone=Europe/Berlin")
         .flag("--label", "gantry.scale.schedule=0 3 1 1 * for 1h: 4; * * * * * for 2m: 3")
-        .create();
+        .submit();
     wait::until("there are as many as the schedule says", SOON, || {
         wait::that(number(nodes, "midnight") == 3, "not yet")
     });

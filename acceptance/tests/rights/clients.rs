@@ -73,7 +73,8 @@ fn traefik(site: &Site) {
     refused(&socket, "kill first", "operate,kind=container");
 }
 
-/// Ryuk is in no package registry. This speaks its protocol, and asks the daemon for the same things.
+/// Ryuk is in no package registry. This speaks its protocol, and asks the daemon for the same things. Who has Ryuk's executable
+/// names it in `GANTRY_RYUK`, and that runs instead.
 const REAPER: &str = r#"echo ' Started!'
 filter=$(nc -l -p 8080 | tr -d '\r')
 /program ps -aq --filter "$filter" | xargs /program rm -fv
@@ -95,6 +96,8 @@ except docker.errors.APIError as error:
 box = DockerContainer("sample:1").with_exposed_ports(80).with_network(Network().create()).start()
 assert box.exec(["busybox", "echo", "inside"]).output == b"inside\n"
 assert "other" not in [one.name for one in client.containers.list()]
+client.volumes.create("left", labels={LABEL_SESSION_ID: SESSION_ID})
+box.get_wrapped_container().commit("left", conf={"Labels": {LABEL_SESSION_ID: SESSION_ID}})
 print(LABEL_SESSION_ID + "=" + SESSION_ID, flush=True)
 input()
 os._exit(0)
@@ -103,16 +106,16 @@ os._exit(0)
 fn testcontainers(site: &Site) {
     use std::io::{BufRead, BufReader, Write};
     let (root, socket) = (site.docker(1), site.socket("ci", "all,label=team=ci"));
-    import_program(
-        root,
-        "reaper",
-        &newest::docker().expect("Debian's newest Docker").join("usr/bin/docker"),
-        REAPER,
-    );
+    let client = || newest::docker().expect("Debian's newest Docker").join("usr/bin/docker");
+    match std::env::var_os("GANTRY_RYUK") {
+        Some(ryuk) => import_program(root, "reaper", Path::new(&ryuk), "exec /program"),
+        None => import_program(root, "reaper", &client(), REAPER),
+    }
     let mut command = socket.by("python3".into()).command(["-c", TEST]);
     command
         .env("PYTHONPATH", python::python())
         .env("RYUK_CONTAINER_IMAGE", "reaper")
+        .env("RYUK_RECONNECTION_TIMEOUT", "1s")
         .env("TC_HOST", "127.0.0.1");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let (mut test, mut session) = (site.spawn_on(1, command), String::new());
@@ -124,7 +127,9 @@ fn testcontainers(site: &Site) {
     }
     succeeds(&docker::answer(wait::finish(&mut test).expect("Python")));
     wait::until("the reaper has tidied up", SOON, || {
-        let left = root.ok("ps -a --format {{.Names}}") + &root.ok("network ls -q -f label=team=ci");
+        let things =
+            ["network ls", "volume ls", "images"].map(|list| root.ok(&format!("{list} -q -f label=team=ci")));
+        let left = root.ok("ps -a --format {{.Names}}") + &things.concat();
         wait::that(left == "other", left)
     });
 }
@@ -155,6 +160,10 @@ fn applications(site: &Site) {
     {
         let line = |file: &Path, rest: &str| format!("{start}-f {} {rest}", file.display());
         refused(&client, &line(&bad, up), "use,kind=host-mount");
+        if !start.is_empty() {
+            let made = socket.ok("service ls -q") + &socket.ok("network ls -q --filter name=shop");
+            assert_eq!(made, "", "the rights are checked before anything is made");
+        }
         client.ok(&line(&good, up));
         let containers = client.ok(&line(&good, "ps -q"));
         assert_eq!(containers.lines().count(), 2);

@@ -5,6 +5,7 @@ mod builds;
 mod cells;
 mod clients;
 mod escapes;
+mod front;
 mod panel;
 mod people;
 mod providers;
@@ -45,6 +46,7 @@ fn main() -> ExitCode {
             escapes::CASES,
             people::CASES,
             clients::CASES,
+            front::CASES,
             builds::CASES,
             panel::CASES,
             registry::CASES,

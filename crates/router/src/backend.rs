@@ -5,6 +5,7 @@ use crate::protocol::{Figures, Place, RELAY_PORT};
 use gantry_model::front::FrontService;
 use gantry_model::id::{ServiceId, TaskId};
 use ring::digest::{SHA256, digest};
+use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -117,18 +118,14 @@ impl Service {
         {
             return Some(task);
         }
-        let trusted: Vec<&Task> =
-            self.tasks.iter().filter(|task| is_new(task) && task.load.is_trusted()).collect();
-        let some = if trusted.is_empty() { self.tasks.iter().filter(is_new).collect() } else { trusted };
-        let count = some.len() as u64;
-        let first = *some.get(usize::try_from(draw.checked_rem(count)?).ok()?)?;
-        if count == 1 {
-            return Some(first);
+        let is_good = |task: &&Task| is_new(task) && task.load.is_trusted();
+        // Nearly always all are good. Then the time does not grow with the number of tasks.
+        if let Some(task) = better_of_two(&self.tasks, draw).filter(is_good) {
+            return Some(task);
         }
-        let other = (draw % count + 1 + (draw >> 32) % (count - 1)) % count;
-        let other = some[usize::try_from(other).unwrap_or_default()];
-        let busy = |task: &Task| task.load.at_once.load(Ordering::Relaxed);
-        Some(if busy(other) < busy(first) { other } else { first })
+        let good: Vec<&Task> = self.tasks.iter().filter(is_good).collect();
+        let some = if good.is_empty() { self.tasks.iter().filter(is_new).collect() } else { good };
+        better_of_two(&some, draw).copied()
     }
 
     /// What was counted.
@@ -142,6 +139,16 @@ impl Service {
             waiting: counts.waiting.load(Ordering::Relaxed),
         }
     }
+}
+
+/// The less busy one of two tasks that `draw` chooses.
+fn better_of_two<T: Borrow<Task>>(tasks: &[T], draw: u64) -> Option<&T> {
+    let count = tasks.len() as u64;
+    let at = |place: u64| tasks.get(usize::try_from(place.checked_rem(count)?).ok()?);
+    let first = at(draw)?;
+    let other = at(draw % count + 1 + (draw >> 32).checked_rem(count - 1).unwrap_or_default())?;
+    let busy = |task: &T| task.borrow().load.at_once.load(Ordering::Relaxed);
+    Some(if busy(other) < busy(first) { other } else { first })
 }
 
 impl Task {

@@ -1,5 +1,7 @@
 //! Connections of clients: plain ones, those with TLS, and those of other nodes' routers.
 
+use crate::desk::Ticket;
+use crate::headers::Origin;
 use crate::pool::Here;
 use crate::protocol::Door;
 use crate::proxy::{self, Client};
@@ -41,18 +43,18 @@ pub async fn accept(worker: Rc<Worker>, listener: TcpListener, door: Door, repla
             Ok((stream, address)) => {
                 let client =
                     Client { address: SocketAddr::new(address.ip().to_canonical(), address.port()), door };
-                let worker = Rc::clone(&worker);
                 let guests = &worker.shared.guests;
                 let Some(open) = guests.let_in(Some(household(client.address.ip()))) else {
                     tracing::debug!(client = %client.address, "a client has too many connections");
                     continue;
                 };
-                tokio::task::spawn_local(async move {
-                    let _open = open;
-                    if let Err(error) = serve(worker, stream, client).await {
-                        tracing::trace!(client = %client.address, %error, "a connection broke");
-                    }
-                });
+                match worker.desks() {
+                    (own, None) => begin(Rc::clone(&worker), Ok(stream), own.ticket(client, open)),
+                    (_, Some(other)) => match stream.into_std() {
+                        Ok(stream) => other.hand(stream, other.ticket(client, open)),
+                        Err(error) => tracing::warn!(%error, "hand a connection to another worker"),
+                    },
+                }
             }
             Err(error) => {
                 // Probably there are no free descriptors. Others may close theirs meanwhile.
@@ -61,6 +63,16 @@ pub async fn accept(worker: Rc<Worker>, listener: TcpListener, door: Door, repla
             }
         }
     }
+}
+
+/// Begins to serve a connection in this thread.
+pub fn begin(worker: Rc<Worker>, stream: io::Result<TcpStream>, ticket: Ticket) {
+    tokio::task::spawn_local(async move {
+        if let Err(error) = async { serve(worker, stream?, ticket.client).await }.await {
+            tracing::trace!(client = %ticket.client.address, %error, "a connection broke");
+        }
+        drop(ticket);
+    });
 }
 
 async fn serve(worker: Rc<Worker>, stream: TcpStream, client: Client) -> io::Result<()> {
@@ -103,9 +115,10 @@ where
 {
     // Each poll locks the token, so the threads must not share one.
     let leaving = worker.shared.leaving.child_token();
+    let origin = Rc::new(Origin::from(client));
     let service = service_fn(move |request: http::Request<Incoming>| {
-        let worker = Rc::clone(&worker);
-        async move { Ok::<_, Infallible>(proxy::answer(worker, client, request).await) }
+        let (worker, origin) = (Rc::clone(&worker), Rc::clone(&origin));
+        async move { Ok::<_, Infallible>(proxy::answer(worker, origin, request).await) }
     });
     if is_http2 {
         let mut builder = http2::Builder::new(Here);

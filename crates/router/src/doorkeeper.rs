@@ -1,7 +1,6 @@
 //! A service that decides who may come in: each request is shown to it first (`forwardauth`).
 
 use crate::answer::Answer;
-use crate::backend::Service;
 use crate::dial;
 use crate::headers;
 use crate::labels::Target;
@@ -13,7 +12,6 @@ use http::{Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::rt::TokioIo;
 use regex::Regex;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -29,7 +27,7 @@ const URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
 #[derive(Debug)]
 pub struct Doorkeeper {
     address: Uri,
-    host: String,
+    place: Place,
     port: u16,
     /// The headers that it sees; all if there are none.
     pub asks: Vec<HeaderName>,
@@ -39,14 +37,35 @@ pub struct Doorkeeper {
     pub tells_like: Option<Regex>,
 }
 
-impl Doorkeeper {
-    /// The one at an address without TLS.
-    pub fn at(address: &str) -> Result<Self, String> {
+/// What the host of an address means. The address alone decides this, so no service that comes or goes can change it.
+#[derive(Debug)]
+pub enum Place {
+    /// A name without a dot is a service: the first of these that has routes.
+    Service(Vec<String>),
+    /// Any other is reached from the router's host.
+    Host(String),
+}
+
+impl Place {
+    /// Reads an address without TLS in the labels of a service. For `shop_web`, `auth` is `shop_auth` or else `auth`.
+    pub fn of(address: &str, service: &str) -> Result<(Uri, Self), String> {
         let uri: Uri = address.parse().map_err(|_| format!("{address:?} is no address"))?;
         let host = uri.host().filter(|_| uri.scheme_str() == Some("http"));
         let host = host.ok_or_else(|| format!("{address:?} does not begin with http://"))?.to_owned();
-        let port = uri.port_u16().unwrap_or(80);
-        Ok(Self { address: uri, host, port, asks: Vec::new(), tells: Vec::new(), tells_like: None })
+        if host.contains(['.', ':']) || host == "localhost" {
+            return Ok((uri, Self::Host(host)));
+        }
+        let applications = service.rmatch_indices('_').map(|(at, _)| &service[..=at]).chain([""]);
+        Ok((uri, Self::Service(applications.map(|application| format!("{application}{host}")).collect())))
+    }
+}
+
+impl Doorkeeper {
+    /// The one at an address that the labels of a service name.
+    pub fn at(address: &str, service: &str) -> Result<Self, String> {
+        let (address, place) = Place::of(address, service)?;
+        let port = address.port_u16().unwrap_or(80);
+        Ok(Self { address, place, port, asks: Vec::new(), tells: Vec::new(), tells_like: None })
     }
 
     /// Asks whether a request may go on. `Err` is what the client gets instead.
@@ -117,16 +136,17 @@ impl Doorkeeper {
         Ok(question)
     }
 
-    /// Connects to a service by its name, with or without that of its application, or else to any host.
     async fn connect(&self, visit: Visit<'_>) -> Result<TcpStream, String> {
-        let is_named = |service: &&Arc<Service>| {
-            let name = service.name.as_str();
-            name == self.host || name.strip_suffix(&self.host).is_some_and(|begin| begin.ends_with('_'))
+        let names = match &self.place {
+            Place::Service(names) => names,
+            Place::Host(host) => {
+                let stream = TcpStream::connect((host.trim_matches(['[', ']']), self.port)).await;
+                return stream.map_err(|error| format!("connect to {host}: {error}"));
+            }
         };
-        let Some(service) = visit.services.values().find(is_named) else {
-            let stream = TcpStream::connect((self.host.as_str(), self.port)).await;
-            return stream.map_err(|error| format!("connect to {}: {error}", self.host));
-        };
+        let service =
+            names.iter().find_map(|name| visit.services.values().find(|service| service.name == *name));
+        let service = service.ok_or_else(|| format!("no service {} has routes", names.join(" or ")))?;
         let target = Target { port: Some(self.port), ..Target::default() };
         let mut tried = Vec::new();
         while let Some(task) = service.choose(None, &tried, 0) {

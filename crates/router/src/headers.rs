@@ -4,36 +4,45 @@ use crate::body::RequestBody;
 use crate::protocol::Door;
 use crate::proxy::Client;
 use http::header::{
-    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, EXPECT, HOST, HeaderName, HeaderValue,
-    SET_COOKIE, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
+    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderName, HeaderValue,
+    SET_COOKIE, TE, TRANSFER_ENCODING, UPGRADE,
 };
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, Request, Uri, Version};
 use hyper::upgrade::OnUpgrade;
 
-/// Headers about one connection only.
-const OF_CONNECTION: [HeaderName; 5] = [
-    HeaderName::from_static("keep-alive"),
-    HeaderName::from_static("proxy-connection"),
-    HeaderName::from_static("proxy-authenticate"),
-    HeaderName::from_static("proxy-authorization"),
-    TRANSFER_ENCODING,
-];
 /// Headers that nobody may call their connection's own.
 const OF_MESSAGE: [HeaderName; 6] = [HOST, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, SET_COOKIE];
-const FORWARDED: HeaderName = HeaderName::from_static("forwarded");
+/// How many headers a request gets on its way.
+const ADDED: usize = 5;
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
+/// A client, with what each of its requests says of it.
+#[derive(Debug)]
+pub struct Origin {
+    /// The client.
+    pub client: Client,
+    address: HeaderValue,
+}
+
+impl From<Client> for Origin {
+    fn from(client: Client) -> Self {
+        let address = HeaderValue::from_str(&client.address.ip().to_string());
+        Self { client, address: address.unwrap_or_else(|_| HeaderValue::from_static("unknown")) }
+    }
+}
+
 /// Makes the head of a request ready for a container. Returns the client's side of another protocol, if it asks for
 /// one.
 ///
 /// What clients say about themselves is replaced, because anybody can say it.
-pub fn forward(head: &mut Parts, client: Client, host: &str, passes_host: bool) -> Option<OnUpgrade> {
+pub fn forward(head: &mut Parts, origin: &Origin, host: &str, passes_host: bool) -> Option<OnUpgrade> {
+    let (client, address) = (origin.client, origin.address.clone());
     // HTTP/2 within HTTP/1.1 would be a tunnel past all rules. Such a request is answered as it is.
     let is_allowed = |protocol: &HeaderValue| !protocol.as_bytes().to_ascii_lowercase().starts_with(b"h2c");
     let upgrade = head.headers.get(UPGRADE).filter(|protocol| is_allowed(protocol)).cloned();
@@ -41,18 +50,13 @@ pub fn forward(head: &mut Parts, client: Client, host: &str, passes_host: bool) 
     let takes_trailers =
         head.headers.get(TE).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"trailers"));
     take_off(&mut head.headers);
-    // Programs that read headers as variables take `X_Forwarded_For` for the real one.
-    let is_forged = |name: &&HeaderName| {
-        let name = name.as_str();
-        name.starts_with("x-forwarded-") || name.contains('_') || name == "front-end-https"
-    };
-    let forged: Vec<HeaderName> = head.headers.keys().filter(is_forged).cloned().collect();
-    for name in forged {
-        head.headers.remove(name);
-    }
-    head.headers.remove(FORWARDED);
-    // The router has answered it already.
-    head.headers.remove(EXPECT);
+    remove(&mut head.headers, |name| {
+        // Programs that read headers as variables take `X_Forwarded_For` for the real one.
+        let is_forged = name.starts_with("x-forwarded-") || name.contains('_');
+        // The router has answered `Expect` already.
+        is_forged || matches!(name, "forwarded" | "front-end-https" | "expect")
+    });
+    head.headers.reserve(ADDED);
     if takes_trailers {
         head.headers.insert(TE, HeaderValue::from_static("trailers"));
     }
@@ -63,13 +67,11 @@ pub fn forward(head: &mut Parts, client: Client, host: &str, passes_host: bool) 
     let asked = asked.unwrap_or_else(|| HeaderValue::from_static(""));
     let is_secure = client.door == Door::Secure;
     let port = asked.to_str().ok().and_then(|text| text.rsplit_once(':')?.1.parse::<u16>().ok());
-    let port = port.unwrap_or(if is_secure { 443 } else { 80 });
-    if let Ok(ip) = HeaderValue::from_str(&client.address.ip().to_string()) {
-        head.headers.insert(FORWARDED_FOR, ip.clone());
-        head.headers.insert(REAL_IP, ip);
-    }
+    let usual = HeaderValue::from_static(if is_secure { "443" } else { "80" });
+    head.headers.insert(FORWARDED_FOR, address.clone());
+    head.headers.insert(REAL_IP, address);
     head.headers.insert(FORWARDED_PROTO, HeaderValue::from_static(if is_secure { "https" } else { "http" }));
-    head.headers.insert(FORWARDED_PORT, port.into());
+    head.headers.insert(FORWARDED_PORT, port.map_or(usual, HeaderValue::from));
     head.headers.insert(FORWARDED_HOST, asked.clone());
     if passes_host {
         head.headers.insert(HOST, asked);
@@ -117,24 +119,30 @@ fn names(headers: &HeaderMap, word: &str) -> bool {
 
 /// Takes off what concerns one connection, also what its sender names as such.
 pub fn take_off(headers: &mut HeaderMap) {
-    if headers.contains_key(CONNECTION) {
-        let named: Vec<HeaderName> = headers
-            .get_all(CONNECTION)
-            .iter()
-            .filter_map(|value| value.to_str().ok())
-            .flat_map(|text| text.split(','))
-            .filter_map(|name| name.trim().parse().ok())
-            .filter(|name| !OF_MESSAGE.contains(name))
-            .collect();
-        for name in named {
-            headers.remove(name);
-        }
-        headers.remove(CONNECTION);
-    }
-    for name in OF_CONNECTION {
+    let named: Vec<HeaderName> = headers
+        .get_all(CONNECTION)
+        .iter()
+        // Nearly all say this, and it goes anyway.
+        .filter(|value| *value != "keep-alive")
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|text| text.split(','))
+        .filter_map(|name| name.trim().parse().ok())
+        .filter(|name| !OF_MESSAGE.contains(name))
+        .collect();
+    for name in named {
         headers.remove(name);
     }
-    for name in [TE, UPGRADE, TRAILER] {
+    remove(headers, |name| {
+        matches!(name, "connection" | "keep-alive" | "te" | "trailer" | "transfer-encoding" | "upgrade")
+            || matches!(name, "proxy-connection" | "proxy-authenticate" | "proxy-authorization")
+    });
+}
+
+/// Removes headers by their names. Looking at the few that are there is faster than looking up all that could be.
+fn remove(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    let unwanted: Vec<HeaderName> =
+        headers.keys().filter(|name| is_unwanted(name.as_str())).cloned().collect();
+    for name in unwanted {
         headers.remove(name);
     }
 }
@@ -147,7 +155,7 @@ mod tests {
     fn forwarded(request: Request<()>, door: Door) -> Parts {
         let (mut head, ()) = request.into_parts();
         let client = Client { address: SocketAddr::from(([192, 0, 2, 7], 5000)), door };
-        let _upgrade = forward(&mut head, client, "a.example", true);
+        let _upgrade = forward(&mut head, &client.into(), "a.example", true);
         head
     }
 

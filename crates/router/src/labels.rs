@@ -3,16 +3,22 @@
 //! Gantry's own labels are short (`gantry.http.host`). Those that people have written for Traefik mean the same here.
 //! What can't be done is a complaint. If it would open what the label closes, the route is closed, too.
 
+mod links;
 mod middleware;
 mod own;
 mod traefik;
 mod tree;
+
+pub use links::Links;
 
 use crate::rule::Rule;
 use crate::step::Step;
 use gantry_model::front::FrontService;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tree::Tree;
+
+const NOT_DEFINED: &str = "is defined by no service";
 
 /// A route: which requests go to a service, and how.
 #[derive(Debug, Clone)]
@@ -103,18 +109,54 @@ pub struct Wishes {
 /// What has a name that routes of all services may use.
 #[derive(Debug, Default)]
 pub struct Named {
-    steps: BTreeMap<String, Result<Vec<Arc<Step>>, String>>,
+    middlewares: BTreeMap<String, Vec<Definition>>,
+}
+
+/// What one service says about a middleware.
+#[derive(Debug)]
+struct Definition {
+    service: String,
+    labels: Tree,
+    steps: Result<Vec<Arc<Step>>, String>,
 }
 
 impl Named {
     /// Collects it from the labels of all services.
     pub fn of<'s>(services: impl Iterator<Item = &'s FrontService>) -> Self {
-        let mut steps = BTreeMap::new();
+        let mut middlewares: BTreeMap<String, Vec<Definition>> = BTreeMap::new();
         for service in services {
-            traefik::steps(&service.labels, &mut steps);
+            for (name, labels) in Tree::of(&service.labels, "traefik").at("http.middlewares").branches() {
+                let steps = middleware::read(name, labels, &service.name);
+                let definition = Definition { service: service.name.clone(), labels: labels.clone(), steps };
+                middlewares.entry(name.to_owned()).or_default().push(definition);
+            }
         }
-        Self { steps }
+        Self { middlewares }
     }
+
+    /// The steps of a middleware, for a route of this service. Its own definition goes first, and those of others must agree.
+    fn steps(&self, name: &str, service: &str) -> Result<&[Arc<Step>], String> {
+        let all = self.middlewares.get(name).map_or(&[][..], Vec::as_slice);
+        let chosen = match (all.iter().rfind(|one| one.service == service), all) {
+            (Some(own), _) => own,
+            (None, []) => return Err(format!("middleware {name} {NOT_DEFINED}")),
+            (None, [first, rest @ ..]) => match rest.iter().find(|other| other.labels != first.labels) {
+                Some(other) => {
+                    return Err(format!(
+                        "{} and {} define middleware {name} differently",
+                        first.service, other.service
+                    ));
+                }
+                None => first,
+            },
+        };
+        chosen.steps.as_deref().map_err(Clone::clone)
+    }
+}
+
+/// The name of a middleware or a service of Traefik, without its provider: `login` of `Login@docker`.
+fn bare_name(reference: &str) -> String {
+    reference.split('@').next().unwrap_or(reference).to_ascii_lowercase()
 }
 
 /// Reads the labels of one service.
@@ -278,6 +320,25 @@ mod tests {
                 wishes.complaints
             );
         }
+    }
+
+    #[test]
+    fn another_service_does_not_replace_a_middleware() {
+        let defines = |name: &str, range| FrontService {
+            name: name.to_owned(),
+            ..service(&[("traefik.http.middlewares.m.ipallowlist.sourcerange", range)])
+        };
+        let user =
+            service(&[("traefik.http.routers.r.middlewares", "m"), ("traefik.http.routers.r.priority", "7")]);
+        let route = |all: &[FrontService]| read(&user, &Named::of(all.iter())).routes.remove(0);
+        assert_eq!(route(&[defines("a", "10.0.0.0/8"), defines("b", "10.0.0.0/8")]).closed, None);
+        let closed = route(&[defines("a", "10.0.0.0/8"), defines("b", "0.0.0.0/0")]);
+        assert_eq!(
+            (closed.closed.as_deref(), closed.priority),
+            (Some("a and b define middleware m differently"), 7)
+        );
+        let own = route(&[defines("web", "10.0.0.0/8"), defines("b", "0.0.0.0/0")]);
+        assert!(format!("{:?}", own.steps).contains("10.0.0.0"), "{own:?}");
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod backend;
 mod body;
 mod connection;
 mod cors;
+mod desk;
 mod dial;
 mod doorkeeper;
 pub mod front;

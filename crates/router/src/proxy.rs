@@ -5,7 +5,7 @@
 use crate::answer::Answer;
 use crate::backend::{Counted, Service, Task, Waiting};
 use crate::body::{BoxError, Content, Lease, RequestBody, ResponseBody};
-use crate::headers;
+use crate::headers::{self, Origin};
 use crate::log::Line;
 use crate::path;
 use crate::pool::Connection;
@@ -58,14 +58,14 @@ enum Failure {
 /// Answers a request.
 pub async fn answer(
     worker: Rc<Worker>,
-    client: Client,
+    origin: Rc<Origin>,
     request: Request<Incoming>,
 ) -> Response<ResponseBody> {
-    let begun = Instant::now();
+    let (begun, client) = (Instant::now(), origin.client);
     let (head, body) = request.into_parts();
     let mut line = worker.shared.log.line(client, &head);
     let passage = Passage { worker, client, begun };
-    let passed = passage.pass(head, body, &mut line).await;
+    let passed = passage.pass(&origin, head, body, &mut line).await;
     let mut response = passed.unwrap_or_else(|answer| answer.into_response().map(ResponseBody::text));
     if let Some(line) = &mut line {
         line.status = response.status().as_u16();
@@ -84,6 +84,7 @@ struct Passage {
 impl Passage {
     async fn pass(
         &self,
+        from: &Origin,
         mut head: Parts,
         body: Incoming,
         line: &mut Option<Line>,
@@ -122,7 +123,7 @@ impl Passage {
         let guards = others.flat_map(|other| &other.steps).filter(|step| step.is_guard());
         let may_pause = head.version == Version::HTTP_2;
         // Steps come later. What they set is not the client's to take off.
-        let upgrade = headers::forward(&mut head, self.client, &host, share.target.passes_host);
+        let upgrade = headers::forward(&mut head, from, &host, share.target.passes_host);
         for step in guards.chain(&share.steps) {
             step.before(&mut head, visit, &self.worker.shared.limits).await?;
         }
@@ -178,7 +179,7 @@ impl Passage {
     ) -> Result<Response<ResponseBody>, Answer> {
         let counts = &share.service.counts;
         let asked = self.ask_tasks(Request::from_parts(head, body), share, seat.as_deref()).await;
-        let (mut response, task_seat, lease) = asked.map_err(|failure| {
+        let (mut response, new_seat, lease) = asked.map_err(|failure| {
             counts.answers[4].fetch_add(1, Ordering::Relaxed);
             match failure {
                 Failure::NoTask(port) => {
@@ -202,9 +203,9 @@ impl Passage {
         counts.answers[digit].fetch_add(1, Ordering::Relaxed);
         let micros = u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX);
         counts.micros.fetch_add(micros, Ordering::Relaxed);
-        if let Some(name) = share.target.sticky.as_deref().filter(|_| seat.as_ref() != Some(&task_seat)) {
+        if let Some((name, seat)) = share.target.sticky.as_deref().zip(new_seat) {
             let secure = if self.client.door == Door::Secure { "; Secure" } else { "" };
-            let cookie = format!("{name}={task_seat}; Path=/; HttpOnly; SameSite=Lax{secure}");
+            let cookie = format!("{name}={seat}; Path=/; HttpOnly; SameSite=Lax{secure}");
             if let Ok(cookie) = HeaderValue::from_str(&cookie) {
                 response.headers_mut().append(SET_COOKIE, cookie);
             }
@@ -216,12 +217,13 @@ impl Passage {
         Ok(response.map(|body| ResponseBody::passed(body, lease)))
     }
 
+    /// Gives the answer, and the seat of its task if the client must learn it.
     async fn ask_tasks(
         &self,
         mut request: Request<RequestBody>,
         share: &Share,
         seat: Option<&str>,
-    ) -> Result<(Response<Incoming>, String, Lease), Failure> {
+    ) -> Result<(Response<Incoming>, Option<String>, Lease), Failure> {
         let may_repeat = request.body().is_end_stream()
             && matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
         let mut tried: Vec<TaskId> = Vec::new();
@@ -264,7 +266,10 @@ impl Passage {
             waiting = None;
             let again = may_repeat.then(|| copy(&request));
             match self.send(connection, request, service, task, address).await {
-                Ok((response, lease)) => return Ok((response, task.seat.clone(), lease)),
+                Ok((response, lease)) => {
+                    let is_new = share.target.sticky.is_some() && seat != Some(&task.seat);
+                    return Ok((response, is_new.then(|| task.seat.clone()), lease));
+                }
                 // It was not sent, because the container has closed a connection that waited.
                 Err((Some(back), _)) if unsent < UNSENT => {
                     unsent += 1;

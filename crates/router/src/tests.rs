@@ -1,5 +1,7 @@
 //! The router between real clients and servers, on loopback addresses.
 
+mod steps;
+
 use crate::protocol::{Door, Place, RELAY_PORT, Update};
 use crate::worker::{Shared, Workers};
 use gantry_model::front::{FrontService, FrontTask};
@@ -128,7 +130,7 @@ fn talk(stream: TcpStream, name: &str) -> std::io::Result<()> {
         }
         let mut body = vec![0; length];
         reader.read_exact(&mut body)?;
-        if head.starts_with("GET /crash") {
+        if head.contains(" /crash ") {
             return Ok(());
         }
         if head.starts_with("GET /verify") {
@@ -299,7 +301,7 @@ fn another_service_decides_who_may_come_in() {
     let router = Router::start();
     let (web, auth) = (Server::start("127.0.0.11:0", "I am web"), Server::start("127.0.0.12:0", "I am auth"));
     let port = auth.address.port();
-    let mut guarded = here("web", web.address.port(), &[ONE]);
+    let mut guarded = here("blog_web", web.address.port(), &[ONE]);
     let login = "traefik.http.middlewares.login.forwardauth";
     guarded.labels = [
         ("traefik.http.routers.web.rule".to_owned(), "Host(`web.example`)".to_owned()),
@@ -311,8 +313,8 @@ fn another_service_decides_who_may_come_in() {
     let ask = |cookie: &str| {
         router.ask(&format!("GET /x?q=1 HTTP/1.1\r\nHost: web.example\r\nRemote-User: root\r\nCookie: {cookie}\r\nConnection: close\r\n\r\n"))
     };
-    router.follow(vec![guarded.clone()]);
-    assert!(ask("good").starts_with("HTTP/1.1 503"), "nobody decides");
+    router.follow(vec![guarded.clone(), here("shop_auth", port, &[TWO])]);
+    assert!(ask("good").starts_with("HTTP/1.1 503"), "another application does not decide");
     router.follow(vec![guarded, here("blog_auth", port, &[TWO])]);
     let answer = ask("good").to_lowercase();
     assert!(answer.contains("i am web") && answer.contains("remote-user: ann"), "{answer}");

@@ -3,6 +3,7 @@
 
 use crate::backend::Service;
 use crate::connection;
+use crate::desk::{Desk, Ticket};
 use crate::guests::Guests;
 use crate::log::Log;
 use crate::pool::{Pool, pool};
@@ -14,7 +15,7 @@ use gantry_model::id::ServiceId;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock};
@@ -139,6 +140,8 @@ pub struct Worker {
     pub pool: Rc<Pool>,
     /// Ends TLS.
     pub tls: TlsAcceptorHolder,
+    /// The desks of all workers, and the place of its own.
+    desks: (Arc<[Desk]>, usize),
     random: Cell<u64>,
 }
 
@@ -152,6 +155,12 @@ impl std::fmt::Debug for TlsAcceptorHolder {
 }
 
 impl Worker {
+    /// Its own desk, and that of a worker with clearly fewer connections.
+    pub fn desks(&self) -> (&Desk, Option<&Desk>) {
+        let (all, own) = &self.desks;
+        (&all[*own], all[*own].calmer(all))
+    }
+
     /// A random number, for choices that nobody must be able to predict for long (xorshift).
     pub fn draw(&self) -> u64 {
         let mut x = self.random.get();
@@ -183,12 +192,14 @@ impl Workers {
         let tls = tls::config(Arc::clone(&shared.certificates)).map_err(io::Error::other)?;
         let tls = TlsAcceptor::from(Arc::new(tls));
         let mut listeners = Vec::new();
-        for number in 0..count {
+        let (desks, inboxes): (Vec<_>, Vec<_>) = (0..count).map(|_| Desk::new()).unzip();
+        let desks: Arc<[Desk]> = desks.into();
+        for (number, handed) in inboxes.into_iter().enumerate() {
             let (sender, receiver) = mpsc::unbounded_channel();
-            let (shared, tls) = (Arc::clone(shared), tls.clone());
+            let parts = (Arc::clone(shared), tls.clone(), (Arc::clone(&desks), number));
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let thread = std::thread::Builder::new().name(format!("worker-{number}"));
-            thread.spawn(move || LocalSet::new().block_on(&runtime, work(shared, tls, receiver)))?;
+            thread.spawn(move || LocalSet::new().block_on(&runtime, work(parts, receiver, handed)))?;
             listeners.push(sender);
         }
         Ok(Self { listeners, sockets: Mutex::default() })
@@ -227,15 +238,15 @@ impl Workers {
 }
 
 async fn work(
-    shared: Arc<Shared>,
-    tls: TlsAcceptor,
+    (shared, tls, desks): (Arc<Shared>, TlsAcceptor, (Arc<[Desk]>, usize)),
     mut listeners: mpsc::UnboundedReceiver<(Door, Option<TcpListener>)>,
+    mut handed: mpsc::UnboundedReceiver<(TcpStream, Ticket)>,
 ) {
     let mut seed = [0; 8];
     // Without random numbers, the choices are only less even.
     let _ = getrandom::fill(&mut seed);
     let random = Cell::new(u64::from_ne_bytes(seed) | 1);
-    let worker = Rc::new(Worker { pool: pool(), tls: TlsAcceptorHolder(tls), random, shared });
+    let worker = Rc::new(Worker { pool: pool(), tls: TlsAcceptorHolder(tls), desks, random, shared });
     let mut changes = worker.shared.changes.subscribe();
     let mut tidy = tokio::time::interval(TIDY);
     let mut open: BTreeMap<Door, CancellationToken> = BTreeMap::new();
@@ -259,6 +270,9 @@ async fn work(
                     }
                     Err(error) => tracing::error!(?door, %error, "accept connections"),
                 }
+            }
+            Some((stream, ticket)) = handed.recv() => {
+                connection::begin(Rc::clone(&worker), tokio::net::TcpStream::from_std(stream), ticket);
             }
             // Containers that are about to end must not hold connections on which requests could come.
             _ = changes.changed() => worker.pool.tidy(&worker.shared.table()),

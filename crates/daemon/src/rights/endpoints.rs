@@ -103,6 +103,10 @@ const TABLE: &[(&str, Need)] = &[
     ("GET /tasks/{id}", On(Read, Subject::Task)),
     ("GET /tasks/{id}/logs", On(Logs, Subject::Task)),
     ("POST /gantry/tasks/{id}/move", On(Operate, Subject::Task)),
+    // It changes nothing. The handler demands what each of the real writes needs.
+    ("POST /gantry/services/check", Any(Read, Kind::Service)),
+    // It tells which files and devices the host has.
+    ("POST /gantry/tasks/check", Everything),
     ("POST /gantry/settled", Any(Read, Kind::Service)),
     ("POST /gantry/applications/{name}/lock", Any(Operate, Kind::Service)),
     ("GET /gantry/jobs", Any(Read, Kind::Job)),

@@ -47,15 +47,15 @@ const SHARED: [&str; 10] = [
     "ssltemporaryredirect",
 ];
 
-/// Reads what the labels say about one name. Each kind becomes a step.
-pub fn read(name: &str, tree: &Tree) -> Result<Vec<Arc<Step>>, String> {
+/// Reads what the labels say about one name. Each kind becomes a step. `service` has the labels.
+pub fn read(name: &str, tree: &Tree, service: &str) -> Result<Vec<Arc<Step>>, String> {
     tree.branches()
-        .map(|(kind, tree)| step(name, kind, tree).map(Arc::new))
+        .map(|(kind, tree)| step(name, kind, tree, service).map(Arc::new))
         .collect::<Result<_, _>>()
         .map_err(|why: String| format!("middleware {name}: {why}"))
 }
 
-fn step(name: &str, kind: &str, tree: &Tree) -> Result<Step, String> {
+fn step(name: &str, kind: &str, tree: &Tree, service: &str) -> Result<Step, String> {
     if let Some((_, known)) = KNOWN.iter().find(|(one, _)| *one == kind)
         && let Some((key, _)) = tree.branches().find(|(key, _)| !known.contains(key))
     {
@@ -65,12 +65,7 @@ fn step(name: &str, kind: &str, tree: &Tree) -> Result<Step, String> {
     let owned = |list: Vec<&str>| -> Vec<String> { list.into_iter().map(str::to_owned).collect() };
     let is_permanent = tree.flag("permanent");
     Ok(match kind {
-        "chain" => Step::Chain(
-            tree.list("middlewares")
-                .iter()
-                .map(|name| name.split('@').next().unwrap_or(name).to_ascii_lowercase())
-                .collect(),
-        ),
+        "chain" => Step::Chain(tree.list("middlewares").into_iter().map(super::bare_name).collect()),
         "redirectscheme" => {
             let port = tree
                 .text("port")
@@ -111,7 +106,7 @@ fn step(name: &str, kind: &str, tree: &Tree) -> Result<Step, String> {
                 let name = |text: &str| text.parse().map_err(|_| format!("{text:?} is no name of a header"));
                 tree.list(key).into_iter().map(name).collect()
             };
-            let mut doorkeeper = Doorkeeper::at(needed("address")?)?;
+            let mut doorkeeper = Doorkeeper::at(needed("address")?, service)?;
             (doorkeeper.asks, doorkeeper.tells) =
                 (names("authrequestheaders")?, names("authresponseheaders")?);
             // Names of headers are compared without case.

@@ -1,26 +1,11 @@
 //! Labels that people have written for Traefik, in the forms of its versions 2 and 3.
 
-use super::middleware;
 use super::tree::Tree;
-use super::{Doors, Named, Route, Scheme, Target, TcpRoute, Wishes};
+use super::{Doors, NOT_DEFINED, Named, Route, Scheme, Target, TcpRoute, Wishes, bare_name};
 use crate::rule::Rule;
 use crate::step::Step;
 use gantry_model::front::FrontService;
-use std::collections::BTreeMap;
 use std::sync::Arc;
-
-const NOT_DEFINED: &str = "is defined by no service";
-
-/// Collects the named steps (`traefik.http.middlewares.NAME`).
-pub fn steps(
-    labels: &BTreeMap<String, String>,
-    steps: &mut BTreeMap<String, Result<Vec<Arc<Step>>, String>>,
-) {
-    let labels = Tree::of(labels, "traefik");
-    for (name, tree) in labels.at("http.middlewares").branches() {
-        steps.insert(name.to_owned(), middleware::read(name, tree));
-    }
-}
 
 /// Reads the routers of a service.
 pub fn read(service: &FrontService, named: &Named, wishes: &mut Wishes) {
@@ -93,7 +78,8 @@ fn route(
     let rule = Rule::parse(&text).map_err(|why| format!("rule {text}: {why}"))?;
     let name = name.to_owned();
     let open = Route {
-        priority: text.len() as u64,
+        // It also counts if the route is closed: rights are asked for it without the middlewares of others.
+        priority: priority(router).ok().flatten().unwrap_or(text.len() as u64),
         name: name.clone(),
         rule,
         doors: Doors::Both,
@@ -102,7 +88,7 @@ fn route(
         text,
         closed: None,
     };
-    let made = complete(open.clone(), router, labels, named, complaints);
+    let made = complete(open.clone(), router, labels, (named, &service.name), complaints);
     Ok(made.unwrap_or_else(|why| {
         complaints.push(format!("route {name}: {why}; nobody gets an answer until it is right"));
         Route { closed: Some(why), ..open }
@@ -114,7 +100,7 @@ fn complete(
     route: Route,
     router: &Tree,
     labels: &Tree,
-    named: &Named,
+    named: (&Named, &str),
     complaints: &mut Vec<String>,
 ) -> Result<Route, String> {
     for leaf in router.leaves() {
@@ -128,21 +114,22 @@ fn complete(
             return Err(format!("{leaf} is not supported"));
         }
     }
-    let priority = match router.text("priority").filter(|value| *value != "0") {
-        Some(value) => value.parse().map_err(|_| format!("priority {value:?} is no whole number"))?,
-        None => route.priority,
-    };
+    priority(router)?;
     let has_tls = !router.at("tls").is_empty()
         && router.text("tls").is_none_or(|value| !value.eq_ignore_ascii_case("false"));
     let (mut steps, mut left) = (Vec::new(), MOST_MIDDLEWARES);
     for reference in router.list("middlewares") {
-        let reference = reference.split('@').next().unwrap_or_default().to_ascii_lowercase();
-        for step in chain(&reference, named, complaints, &mut left)? {
+        for step in chain(&bare_name(reference), named, complaints, &mut left)? {
             steps.push(step);
         }
     }
     let doors = doors(&router.list("entrypoints"), has_tls)?;
-    Ok(Route { priority, doors, steps, target: target(labels, router.text("service"))?, ..route })
+    Ok(Route { doors, steps, target: target(labels, router.text("service"))?, ..route })
+}
+
+fn priority(router: &Tree) -> Result<Option<u64>, String> {
+    let number = |value: &str| value.parse().map_err(|_| format!("priority {value:?} is no whole number"));
+    router.text("priority").filter(|value| *value != "0").map(number).transpose()
 }
 
 /// The most middlewares of one route, with those in its chains. Chains of chains grow fast.
@@ -151,20 +138,19 @@ const MOST_MIDDLEWARES: usize = 100;
 /// The steps behind a name, with those of the chains in it.
 fn chain(
     name: &str,
-    named: &Named,
+    (named, service): (&Named, &str),
     complaints: &mut Vec<String>,
     left: &mut usize,
 ) -> Result<Vec<Arc<Step>>, String> {
     *left = left.checked_sub(1).ok_or_else(|| {
         format!("the chains of middleware {name} have no end, or more than {MOST_MIDDLEWARES} links")
     })?;
-    let steps = named.steps.get(name).ok_or_else(|| format!("middleware {name} {NOT_DEFINED}"))?;
     let mut all = Vec::new();
-    for step in steps.as_ref().map_err(Clone::clone)? {
+    for step in named.steps(name, service)? {
         match &**step {
             Step::Chain(names) => {
                 for name in names {
-                    all.extend(chain(name, named, complaints, left)?);
+                    all.extend(chain(name, (named, service), complaints, left)?);
                 }
             }
             Step::Nothing(why) => complaints.push(format!("middleware {name}: {why}")),
@@ -200,7 +186,7 @@ fn doors(names: &[&str], has_tls: bool) -> Result<Doors, String> {
 /// How the containers are reached. `name` is a service of Traefik, of which there may be several in the labels.
 fn target(labels: &Tree, name: Option<&str>) -> Result<Target, String> {
     let services = labels.at("http.services");
-    let own = match name.map(|name| name.split('@').next().unwrap_or(name).to_ascii_lowercase()) {
+    let own = match name.map(bare_name) {
         Some(name) if name == "noop" => return Ok(Target::default()),
         Some(name) => services
             .branches()
@@ -220,10 +206,17 @@ fn target(labels: &Tree, name: Option<&str>) -> Result<Target, String> {
                 leaf.as_str(),
                 "loadbalancer.server.port"
                     | "loadbalancer.server.scheme"
+                    | "loadbalancer.server.weight"
                     | "loadbalancer.passhostheader"
                     | "loadbalancer.responseforwarding.flushinterval"
                     | "loadbalancer.strategy"
             );
+        if leaf.starts_with("weighted.") {
+            // A route that leads to another service's containers would get round that one's labels.
+            return Err(format!(
+                "{leaf} of service {name} is not supported: give each service the same rule and a loadbalancer.server.weight"
+            ));
+        }
         if !is_known {
             return Err(format!("{leaf} of service {name} is not supported"));
         }
@@ -233,6 +226,8 @@ fn target(labels: &Tree, name: Option<&str>) -> Result<Target, String> {
         "h2c" => Scheme::H2c,
         other => return Err(format!("containers can't be asked by {other}: use http or h2c")),
     };
+    let weight = service.text("server.weight").unwrap_or("1");
+    let weight: u16 = weight.parse().map_err(|_| format!("weight {weight:?} is no whole number from 0"))?;
     let sticky = service.at("sticky");
     let cookie = sticky.text("cookie.name").unwrap_or("gantry-task").to_owned();
     let is_sticky = !sticky.is_empty() && sticky.text("cookie").is_none_or(|value| value != "false");
@@ -241,7 +236,8 @@ fn target(labels: &Tree, name: Option<&str>) -> Result<Target, String> {
         scheme,
         sticky: is_sticky.then_some(cookie),
         passes_host: service.text("passhostheader").is_none_or(|value| !value.eq_ignore_ascii_case("false")),
-        ..Target::default()
+        // Traefik's usual weight is 1.
+        weight: u32::from(weight) * Target::default().weight,
     })
 }
 

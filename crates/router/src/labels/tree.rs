@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 const DEEPEST: usize = 16;
 
 /// A part of the labels.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tree {
     value: Option<String>,
     branches: BTreeMap<String, Tree>,

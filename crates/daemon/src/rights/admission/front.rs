@@ -1,21 +1,23 @@
-//! The admission of host names at the front door: a service must not take the requests for another team's.
+//! The admission of host names at the front door: a service must not take the requests for another team's,
+//! nor decide who may come in there.
 
+use super::host::Host;
 use crate::http::ApiError;
 use crate::rights::Actor;
 use crate::rights::subject::Thing;
 use gantry_model::front::{self, FrontService};
-use gantry_model::service::ServiceSpec;
+use gantry_model::service::{Service, ServiceSpec, UpdateState};
 use gantry_planner::State;
 use gantry_rights::{Act, Kind, Verb};
-use gantry_router::labels::{self, Named, Wishes};
+use gantry_router::labels::{self, Links, Named, Route, Wishes};
 use std::collections::BTreeSet;
 
-/// Stands for a route that takes all hosts.
-const ANY: &str = "*";
+fn fronted(spec: &ServiceSpec) -> FrontService {
+    FrontService { name: spec.name.clone(), labels: front::labels(spec), ..FrontService::default() }
+}
 
 fn wishes(spec: &ServiceSpec) -> Wishes {
-    let service =
-        FrontService { name: spec.name.clone(), labels: front::labels(spec), ..FrontService::default() };
+    let service = fronted(spec);
     if service.labels.is_empty() {
         return Wishes::default();
     }
@@ -27,11 +29,14 @@ fn tcp_names(wishes: &Wishes) -> impl Iterator<Item = String> {
     wishes.tcp.iter().flat_map(|route| &route.names).map(|name| name.to_ascii_lowercase())
 }
 
-/// The host names of a service. A pattern counts as [`ANY`].
+/// The host names of a service. A route without any counts as a star with all that decides which requests it takes.
 fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
     let wishes = wishes(spec);
-    let of_http = wishes.routes.iter().flat_map(|route| route.rule.hosts().unwrap_or_else(|| vec![ANY]));
-    of_http.map(str::to_ascii_lowercase).chain(tcp_names(&wishes)).collect()
+    let of_route = |route: &Route| match route.rule.hosts() {
+        Some(hosts) => hosts.into_iter().map(str::to_ascii_lowercase).collect(),
+        None => vec![format!("* {} {}", route.priority, route.text)],
+    };
+    wishes.routes.iter().flat_map(of_route).chain(tcp_names(&wishes)).collect()
 }
 
 /// Whether a service answers for a host now. One that takes all hosts only gets what nobody else wants.
@@ -42,8 +47,69 @@ fn has(wishes: &Wishes, host: &str) -> bool {
         || tcp_names(wishes).any(|own| own == host || is_below(&own))
 }
 
-/// Admits the host names that a service did not have before.
+/// Admits what the labels of a service did not ask for before.
 pub fn admit(
+    host: Host<'_>,
+    state: &State,
+    spec: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+) -> Result<(), ApiError> {
+    admit_hosts(host.actor, state, spec, old)?;
+    admit_links(host, state, spec, old)
+}
+
+fn admit_links(
+    host: Host<'_>,
+    state: &State,
+    spec: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+) -> Result<(), ApiError> {
+    let (now, before) =
+        (Links::of(&fronted(spec)), old.map(|old| Links::of(&fronted(old))).unwrap_or_default());
+    if !now.called.is_subset(&before.called) {
+        host.part(Kind::HostNetwork, "download")?;
+    }
+    let (defined, asked) = (&now.defined - &before.defined, &now.asked - &before.asked);
+    if old.is_some() && defined.is_empty() && asked.is_empty() {
+        return Ok(());
+    }
+    for (other, labelled) in others(state, spec) {
+        let theirs = Links::of(&fronted(labelled));
+        let why =
+            match defined.iter().find(|name| theirs.defined.contains(*name) || theirs.used.contains(*name)) {
+                Some(name) => format!("has the middleware {name}"),
+                None if asked.contains(&other.spec.name) => "would be asked by forwardauth".to_owned(),
+                None if old.is_none() && theirs.asked.contains(&spec.name) => {
+                    format!("would ask {} by forwardauth", spec.name)
+                }
+                None => continue,
+            };
+        demand_service(host.actor, other, &why)?;
+    }
+    Ok(())
+}
+
+/// The other services, each with its specification, and with the one that a failed update would bring back.
+fn others<'s>(
+    state: &'s State,
+    spec: &'s ServiceSpec,
+) -> impl Iterator<Item = (&'s Service, &'s ServiceSpec)> {
+    state.standing_services().filter(|other| other.spec.name != spec.name).flat_map(|other| {
+        let is_updating =
+            other.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Updating);
+        let previous = other.previous_spec.as_deref().filter(|_| is_updating);
+        [&other.spec].into_iter().chain(previous).map(move |spec| (&**other, spec))
+    })
+}
+
+fn demand_service(actor: &Actor, other: &Service, why: &str) -> Result<(), ApiError> {
+    actor.demand(&Thing::service(other).act(Verb::Update)).map_err(|mut refusal| {
+        refusal.message += &format!(". That service {why}");
+        refusal
+    })
+}
+
+fn admit_hosts(
     actor: &Actor,
     state: &State,
     spec: &ServiceSpec,
@@ -53,13 +119,10 @@ pub fn admit(
     if new.iter().any(|host| host.contains('*')) {
         return actor.demand(&Act::on_all(Verb::Update, Kind::Service));
     }
-    for other in state.standing_services().filter(|other| !new.is_empty() && other.spec.name != spec.name) {
-        let theirs = wishes(&other.spec);
+    for (other, labelled) in others(state, spec).take_while(|_| !new.is_empty()) {
+        let theirs = wishes(labelled);
         if let Some(host) = new.iter().find(|host| has(&theirs, host)) {
-            actor.demand(&Thing::service(other).act(Verb::Update)).map_err(|mut refusal| {
-                refusal.message += &format!(". That service has the host name {host}");
-                refusal
-            })?;
+            demand_service(actor, other, &format!("has the host name {host}"))?;
         }
     }
     Ok(())

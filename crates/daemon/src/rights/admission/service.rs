@@ -31,6 +31,35 @@ pub async fn write(
     spec: &mut ServiceSpec,
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
+    if own(actor, spec, old)? == Left::Nothing {
+        return Ok(());
+    }
+    contents(daemon, actor, &*daemon.cluster.state().await?, spec, old)
+}
+
+/// The same in a state that is not the cluster's present one.
+pub fn write_in(
+    daemon: &Daemon,
+    actor: &Actor,
+    state: &State,
+    spec: &mut ServiceSpec,
+    old: Option<&Service>,
+) -> Result<(), ApiError> {
+    match own(actor, spec, old)? {
+        Left::Nothing => Ok(()),
+        Left::Contents => contents(daemon, actor, state, spec, old),
+    }
+}
+
+/// What is left to admit of a service.
+#[derive(PartialEq, Eq)]
+enum Left {
+    Nothing,
+    Contents,
+}
+
+/// Demands the right for the service itself.
+fn own(actor: &Actor, spec: &mut ServiceSpec, old: Option<&Service>) -> Result<Left, ApiError> {
     let old = old.map(|old| (Thing::service(old), &old.spec));
     if let Some((thing, before)) = &old {
         let verb = if is_only_operated(before, spec) { Verb::Operate } else { Verb::Update };
@@ -39,19 +68,28 @@ pub async fn write(
             actor.demand(&thing.act(verb))?;
         }
         if verb == Verb::Operate {
-            return Ok(());
+            return Ok(Left::Nothing);
         }
     }
     let before = old.as_ref().map(|(thing, _)| &thing.labels);
     actor.own(kind_of_service(spec), &spec.name, &mut spec.labels, before)?;
     hand_labels_down(actor, spec, before);
-    if actor.is_unlimited() {
-        return Ok(());
-    }
-    let (state, old) = (daemon.cluster.state().await?, old.map(|(_, before)| before));
-    front::admit(actor, &state, spec, old)?;
-    orders(Host { daemon, actor, labels: &spec.labels }, &state, spec, old)?;
-    template(daemon, actor, &state, spec)
+    Ok(if actor.is_unlimited() { Left::Nothing } else { Left::Contents })
+}
+
+/// Demands all that a specification asks for.
+fn contents(
+    daemon: &Daemon,
+    actor: &Actor,
+    state: &State,
+    spec: &mut ServiceSpec,
+    old: Option<&Service>,
+) -> Result<(), ApiError> {
+    let old = old.map(|old| &old.spec);
+    let host = Host { daemon, actor, labels: &spec.labels };
+    front::admit(host, state, spec, old)?;
+    orders(host, state, spec, old)?;
+    template(daemon, actor, state, spec)
 }
 
 /// Demands what the labels of a service, or those of its containers, tell the managers to do.
@@ -133,6 +171,7 @@ fn is_only_operated(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     // The leader writes these, and clients never see the credentials.
     new.task_template.class.clone_from(&old.task_template.class);
     new.task_template.owner.clone_from(&old.task_template.owner);
+    new.task_template.calls = old.task_template.calls;
     if let (ServiceMode::Replicated { .. }, ServiceMode::Replicated { .. }) = (old.mode, new.mode) {
         new.mode = old.mode;
     }
