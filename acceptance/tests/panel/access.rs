@@ -1,6 +1,7 @@
 //! Requests without a browser: those that the panel must refuse, and those whose browser goes.
 
 use super::{Bench, Panel};
+use acceptance::http::request;
 use acceptance::wait;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -32,18 +33,43 @@ fn session(answer: &str) -> &str {
     rest.and_then(|rest| rest.split('"').next()).expect("a session")
 }
 
+/// Somebody who has used the link of a panel.
+pub struct Visitor {
+    port: String,
+    headers: String,
+}
+
+impl Visitor {
+    pub fn enter(panel: &Panel) -> Visitor {
+        let (start, token) = panel.address.split_once("/#token=").expect("a link");
+        let port = start.rsplit(':').next().expect("a port");
+        let host = format!("Host: localhost:{port}");
+        let (_, answer) =
+            send(port, &format!("POST /session HTTP/1.1\r\n{host}"), &format!("{{\"Token\":\"{token}\"}}"));
+        Visitor {
+            port: port.to_owned(),
+            headers: format!("{host}\r\nAuthorization: Bearer {}", session(&answer)),
+        }
+    }
+
+    /// The name of the node that answers, if one does.
+    pub fn node(&self) -> Option<String> {
+        let mut answer = String::new();
+        let head = format!("GET /api/here/info HTTP/1.0\r\n{}", self.headers);
+        begin(&self.port, &head, "").read_to_string(&mut answer).ok()?;
+        let info: serde_json::Value = serde_json::from_str(answer.split_once("\r\n\r\n")?.1).expect("JSON");
+        Some(info["Name"].as_str().expect("a name").to_owned())
+    }
+}
+
 /// An application is only recorded as a release when all of it runs.
 pub fn deserted(bench: &Bench) {
     let panel = Panel::open(&bench.nodes, "");
-    let (start, token) = panel.address.split_once("/#token=").expect("a link");
-    let port = start.rsplit(':').next().expect("a port");
-    let host = format!("Host: localhost:{port}");
-    let (_, answer) =
-        send(port, &format!("POST /session HTTP/1.1\r\n{host}"), &format!("{{\"Token\":\"{token}\"}}"));
+    let Visitor { port, headers } = Visitor::enter(&panel);
     let file = "services:\n  db: {image: 'sample:1'}\n  web: {image: 'sample:1', depends_on: [db]}\n";
     let order = serde_json::json!({"Name": "blog", "File": file}).to_string();
-    let head = format!("POST /deploy HTTP/1.1\r\n{host}\r\nAuthorization: Bearer {}", session(&answer));
-    let mut stream = begin(port, &head, &order);
+    let head = format!("POST /deploy HTTP/1.1\r\n{headers}");
+    let mut stream = begin(&port, &head, &order);
     // It has begun when it says something.
     stream.read_exact(&mut [0; 64]).expect("read the beginning of the answer");
     drop(stream);
@@ -55,7 +81,32 @@ pub fn deserted(bench: &Bench) {
     });
 }
 
+/// The paths of the live picture, of a log and of a terminal.
+fn streams(bench: &Bench) -> [String; 3] {
+    let docker = bench.nodes.docker(1);
+    docker.ok("run -d --name heard sample:1");
+    let exec = r#"{"Cmd": ["sh"], "Tty": true, "AttachStdin": true, "AttachStdout": true}"#;
+    let exec = request(docker.socket(), "POST", "/containers/heard/exec", exec).json();
+    [
+        "/live".to_owned(),
+        "/follow/here/containers/heard/logs?stdout=1&follow=1".to_owned(),
+        format!("/api/here/gantry/exec/{}/terminal?h=24&w=80", exec["Id"].as_str().expect("an exec")),
+    ]
+}
+
+/// Other machines get the panel by TLS or not at all.
+fn needs_tls(bench: &Bench) {
+    let settings = bench.nodes.path("empty.json");
+    std::fs::write(&settings, "{}").expect("write the settings");
+    let check =
+        |address| format!("daemon --validate --config-file {} --panel-listen {address}", settings.display());
+    bench.nodes.cli(1).ok(&check("127.0.0.1:9321"));
+    let refusal = bench.nodes.cli(1).fails(&check("0.0.0.0:9321")).err;
+    assert!(refusal.contains("the panel needs --panel-tls-cert"), "{refusal}");
+}
+
 pub fn refused(bench: &Bench) {
+    needs_tls(bench);
     let panel = Panel::open(&bench.nodes, "");
     let (start, token) = panel.address.split_once("/#token=").expect("a link");
     let port = start.rsplit(':').next().expect("a port");
@@ -91,8 +142,22 @@ pub fn refused(bench: &Bench) {
         assert_eq!(status(&format!("GET /api/here/{closed} HTTP/1.1\r\n{own}"), ""), 403, "{closed}");
     }
     let socket = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==";
-    let live = format!("GET /live HTTP/1.1\r\n{own}\r\n{socket}\r\nOrigin: http://evil.example");
-    assert_eq!(status(&live, ""), 403);
+    for path in streams(bench) {
+        let open = |headers: &str| {
+            let mut line = [0; 12];
+            let mut stream = begin(port, &format!("GET {path} HTTP/1.1\r\n{headers}\r\n{socket}"), "");
+            stream.read_exact(&mut line).expect("read the answer");
+            String::from_utf8_lossy(&line[9..]).into_owned()
+        };
+        assert_eq!(open(&host), "401", "{path}");
+        assert_eq!(
+            open(&format!("{host}\r\nSec-WebSocket-Protocol: gantry, session.9999999999.x.y.z")),
+            "401",
+            "{path}"
+        );
+        assert_eq!(open(&format!("{own}\r\nOrigin: http://evil.example")), "403", "{path}");
+        assert_eq!(open(&format!("{own}\r\nOrigin: http://localhost:{port}")), "101", "{path}");
+    }
     assert_eq!(status(&format!("DELETE /session HTTP/1.1\r\n{own}"), ""), 204);
     assert_eq!(status(&info, ""), 401, "a session that was ended is over");
     let guess = "{\"User\":\"admin\",\"Password\":\"x\"}";

@@ -38,7 +38,9 @@ pub fn traces(bench: &Bench) {
     let (listeners, receiver) = (listen(bench, &[1, 2, 3]), Receiver::start(bench));
     let docker = bench.nodes.docker(1);
     let place = format!("--constraint node.hostname=={}", bench.nodes.hostname(2));
-    docker.ok(&format!("service create -d --name traced --env PASSWORD=hunter2 {place} sample:1"));
+    docker.ok(&format!(
+        "service create -d --no-resolve-image --name traced --env PASSWORD=hunter2 {place} sample:1"
+    ));
     docker.ok("service update --quiet --env-add COLOUR=red traced");
     let pairs = [
         ("POST /services/create", "prepare task traced.1"),
@@ -135,16 +137,8 @@ fn listen(bench: &Bench, nodes: &[usize]) -> Vec<TcpListener> {
     listeners.inspect(|listener| listener.set_nonblocking(true).expect("don't block")).collect()
 }
 
-/// The first message with these words.
-pub fn message(listeners: &[TcpListener], words: &str) -> String {
-    wait::until(&format!("a message with {words}"), PATIENCE, || {
-        let text = next(listeners)?.ok_or("nobody has called")?;
-        wait::that(text.contains(words), text.chars().take(2000).collect::<String>()).map(|()| text)
-    })
-}
-
 /// The next message that somebody sends, if there is one now.
-fn next(listeners: &[TcpListener]) -> Result<Option<String>, String> {
+pub fn next(listeners: &[TcpListener]) -> Result<Option<String>, String> {
     let Some((mut stream, _)) = listeners.iter().find_map(|listener| listener.accept().ok()) else {
         return Ok(None);
     };

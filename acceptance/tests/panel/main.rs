@@ -3,15 +3,16 @@
 mod access;
 mod collector;
 mod figures;
+mod loss;
 
+use acceptance::docker::Docker;
 use acceptance::nodes::{Nodes, Setup};
 use acceptance::packages;
 use acceptance::suite::{self, Case, Fixture};
 use acceptance::wait;
-use serde_json::json;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{Child, Command, ExitCode};
 use std::time::Duration;
 
 const CASES: &[Case<Bench>] = &[
@@ -21,17 +22,16 @@ const CASES: &[Case<Bench>] = &[
     ("an application is deployed after a look at it", |bench| bench.shows("deploy")),
     ("a deployment goes on when its browser is closed", access::deserted),
     ("an application is stopped, started and removed", ends),
-    ("a node is seen to empty", |bench| bench.shows("drain")),
+    ("a node is seen to empty, by the keyboard alone", |bench| bench.shows("drain")),
     ("scripts of containers are text", hostile),
-    ("the page goes on with another manager", loss),
+    ("the page goes on with another manager", loss::loss),
     ("Firefox shows every page, too", firefox),
     ("a password opens the panel from elsewhere", |bench| bench.browse("password", "https://NODE1:9321/")),
     ("ten thousand tasks are no burden", |bench| bench.shows("many")),
     ("only those who are logged in see anything", access::refused),
-    ("web hooks are told what needs attention", hook),
     ("a collector gets logs and traces", collector::telemetry),
     ("a trace leads from a request to the tasks on other nodes", collector::traces),
-    ("rules of alerts change while the daemon runs", figures::rules),
+    ("rules of alerts change while the daemon runs, and web hooks are told", figures::rules),
     ("an update doesn't end the curve of a service", figures::history),
 ];
 
@@ -90,7 +90,8 @@ impl Bench {
             "--otlp-endpoint=http://127.0.0.1:4318".to_owned(),
             "--registry-listen=127.0.0.1:5000".to_owned(),
         ];
-        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        let api = loss::api_flags(&folder);
+        let flags: Vec<&str> = flags.iter().chain(&api).map(String::as_str).collect();
         let nodes = Setup::new("panel", 3).flags(&flags).up();
         let bench = Self { nodes };
         bench.prepare();
@@ -151,7 +152,12 @@ pub struct Panel {
 impl Panel {
     /// Starts it on this machine, for the first node.
     pub fn open(nodes: &Nodes, flags: &str) -> Panel {
-        let mut process = nodes.cli(1).spawn(&format!("panel --no-browser --port 0 {flags}"));
+        Panel::by(&nodes.cli(1), &format!("panel {flags}"))
+    }
+
+    /// Starts it with a command line that ends in `panel` or its flags.
+    pub fn by(client: &Docker, line: &str) -> Panel {
+        let mut process = client.spawn(&format!("{line} --no-browser --port 0"));
         let output = process.stdout.take().expect("its output");
         let lines = BufReader::new(output).lines().take(2);
         let lines: Vec<String> = lines.collect::<Result<_, _>>().expect("read its output");
@@ -169,9 +175,35 @@ impl Drop for Panel {
     }
 }
 
-/// A second release, a job with a secret and a config, an image in the node's registry, and a container that fails.
+/// Fills its volume, buries an error in its log, and counts the seconds.
+const TALKER: &str = "cat /sample-server > /notes/$SLOT; echo ERROR needle of $SLOT; echo '  at the stack'; \
+    i=0; while [ $((i += 1)) -le 3000 ]; do echo hay; done; i=0; while :; do echo tick $((i += 1)); sleep 1; done";
+
+/// A second release, a job with a secret and a config, an image in the node's registry, a container that fails, a task that
+/// waits, long logs, a volume that nobody needs, a changed node, and a broken path.
 fn things(bench: &Bench) {
     let docker = bench.nodes.docker(1);
+    let talker = "service create -d --no-resolve-image --name talker --replicas 2 --env SLOT={{.Task.Slot}} --mount src=notes,dst=/notes \
+        sample:1 sh -c";
+    docker.ok_args(&talker.split_whitespace().chain([TALKER]).collect::<Vec<_>>());
+    docker.ok(
+        "service create -d --no-resolve-image --name nowhere --constraint node.labels.zone==moon sample:1",
+    );
+    docker.ok_args(&[
+        "run",
+        "--name",
+        "once",
+        "-v",
+        "/data",
+        "sample:1",
+        "sh",
+        "-c",
+        "cat /sample-server > /data/x",
+    ]);
+    docker.ok("rm once");
+    for zone in ["north", "south"] {
+        docker.ok(&format!("node update --label-add zone={zone} {}", bench.nodes.hostname(2)));
+    }
     bench.deploy(&SHOP.replace("{SHOP_PASSWORD: hunter2}", "{SHOP_PASSWORD: hunter2, COLOUR: red}"));
     for (line, content) in [
         ("secret create door -", "open sesame"),
@@ -181,15 +213,17 @@ fn things(bench: &Bench) {
         assert_eq!(made.code, 0, "{}", made.err);
     }
     docker.ok(
-        "service create -d --mode replicated-job --name tidy --secret door --config colours sample:1 true",
+        "service create -d --no-resolve-image --mode replicated-job --name tidy --secret door --config colours sample:1 true",
     );
-    docker.ok("service create -d --name nightly --label gantry.job.schedule=@yearly sample:1 echo dumped");
-    docker.ok("service create -d --name alone sample:1");
+    docker.ok("service create -d --no-resolve-image --name nightly --label gantry.job.schedule=@yearly sample:1 echo dumped");
+    docker.ok("service create -d --no-resolve-image --name alone sample:1");
     docker.ok("service update -d --label-add team=infra --replicas 2 alone");
     docker.ok("tag sample:1 127.0.0.1:5000/team/sample:1");
     docker.ok("push --quiet 127.0.0.1:5000/team/sample:1");
     docker.ok("run -d --name broken --restart always sample:1 false");
+    bench.nodes.playground().block_udp(2, 3, 4789).expect("break a path");
     bench.shows("things");
+    figures::metrics(bench);
 }
 
 /// One is made of services, the other one of containers as docker compose makes them, on another node.
@@ -230,39 +264,6 @@ fn hostile(bench: &Bench) {
     let line = [&["run", "-d", "--name", "hostile"], &labels[..], &["sample:1", "sh", "-c", &program]];
     bench.nodes.docker(1).ok_args(&line.concat());
     bench.shows("hostile");
-}
-
-fn loss(bench: &Bench) {
-    let other = format!("--also unix://{}", bench.nodes.docker(2).socket().display());
-    let panel = Panel::open(&bench.nodes, &other);
-    let mut command = browser("loss", &panel.address);
-    let mut page = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("run node");
-    let output = page.stdout.take().expect("its output");
-    let mut line = String::new();
-    BufReader::new(output).read_line(&mut line).expect("read its output");
-    bench.nodes.kill_daemon(1);
-    let end = wait::finish(&mut page).expect("wait for node");
-    bench.nodes.start_daemon(1);
-    assert!(end.status.success(), "{line}{}", String::from_utf8_lossy(&end.stderr));
-}
-
-/// The leader tells about services, each node about itself.
-fn hook(bench: &Bench) {
-    let listeners: Vec<_> = (1..=3).map(|number| bench.nodes.listen_on(number, "127.0.0.1:9999")).collect();
-    for listener in &listeners {
-        listener.set_nonblocking(true).expect("don't block");
-    }
-    bench
-        .nodes
-        .docker(1)
-        .ok("service create -d --name broken --restart-delay 100ms sample:1 /sample-server exit 3");
-    let message = collector::message(&listeners, "broken");
-    let (head, body) = message.split_once("\r\n\r\n").expect("a body");
-    assert!(head.starts_with("POST /alerts HTTP/1.1"), "{head}");
-    let body: serde_json::Value = serde_json::from_str(body).expect("JSON");
-    assert_eq!(body["alerts"][0]["labels"]["alertname"], json!("TaskFails"), "{body}");
-    let summary = body["alerts"][0]["annotations"]["summary"].as_str().unwrap_or_default();
-    assert!(summary.contains("non-zero exit (3)"), "{summary}");
 }
 
 fn main() -> ExitCode {

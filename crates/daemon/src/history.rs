@@ -4,10 +4,13 @@
 //! container. The figures are kept in a file, so that they survive the daemon.
 //!
 //! An update replaces the containers of a service. So a service has a history of its own: the sum over its containers of
-//! this node, for a day after the last one.
+//! this node, for a day after the last one. A volume has the history of its size, while running containers mount it.
 
 mod file;
 mod machine;
+mod volumes;
+
+pub use volumes::measure_volumes;
 
 use crate::daemon::Daemon;
 use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE};
@@ -88,6 +91,8 @@ pub enum Subject {
     Container(String),
     /// All containers that a service has had here, by its id, or by `APPLICATION/NAME` for those of docker compose.
     Service(String),
+    /// A volume, by its name. Its only figure is its size, which has the first place.
+    Volume(String),
 }
 
 impl Subject {
@@ -128,6 +133,12 @@ impl Track {
             push(&mut self.day, Point { time, values }, DAY);
             (self.sum, self.count) = (Values::default(), 0);
         }
+    }
+
+    /// The mean of the readings since the day's last point. Without it, the day of something new would be empty.
+    fn unfinished(&self) -> Option<Point> {
+        let time = self.hour.back().filter(|_| self.count > 0)?.time;
+        Some(Point { time, values: self.sum.map(|sum| sum / f32::from(self.count)) })
     }
 
     /// Forgets what is older than an hour and a day. Returns whether anything is left.
@@ -177,6 +188,9 @@ pub struct Curves {
     read: Vec<f32>,
     written: Vec<f32>,
     processes: Vec<f32>,
+    /// Only volumes have it, and they have nothing else.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    size: Vec<f32>,
 }
 
 /// Which part of the history is wanted.
@@ -195,6 +209,8 @@ pub enum Span {
 pub struct History {
     path: PathBuf,
     tracks: Mutex<HashMap<Subject, Track>>,
+    /// The volumes in use, with the sizes that were measured last.
+    volumes: Mutex<HashMap<String, u64>>,
 }
 
 impl History {
@@ -204,7 +220,7 @@ impl History {
             tracing::warn!(%error, path = %path.display(), "read the history of this node; it begins anew");
             HashMap::new()
         });
-        History { path, tracks: Mutex::new(tracks) }
+        History { path, tracks: Mutex::new(tracks), volumes: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Subject, Track>> {
@@ -221,7 +237,12 @@ impl History {
             Span::Day => (&track.day, 0),
             Span::Now => (&track.hour, track.hour.len().saturating_sub(1)),
         };
-        let points = points.iter().skip(first);
+        let unfinished = track.unfinished().filter(|_| span == Span::Day);
+        let points = points.iter().skip(first).chain(&unfinished);
+        if matches!(subject, Subject::Volume(_)) {
+            (curves.times, curves.size) = points.map(|point| (point.time, point.values[0])).unzip();
+            return curves;
+        }
         for Point { time, values: [cpu, memory, received, sent, read, written, processes] } in points {
             curves.times.push(*time);
             curves.cpu.push(*cpu);
@@ -276,11 +297,24 @@ async fn read_all(daemon: &Daemon) {
         running.iter().map(|(view, stats)| (view.id.to_string(), Subject::service_of(view), stats.into()));
     let known = daemon.engine.containers.list().iter().map(|view| view.id.to_string()).collect();
     let now = (Instant::now(), u32::try_from(Timestamp::now().as_second()).unwrap_or_default());
+    let mut volumes = daemon.history.volumes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let exists = |name: &str| daemon.engine.volumes.get(name).is_ok();
+    volumes.retain(|name, _| exists(name));
     let mut tracks = daemon.history.lock();
     take(&mut tracks, now, running, &known);
+    tracks.retain(|subject, _| !matches!(subject, Subject::Volume(name) if !exists(name)));
+    for (name, size) in volumes {
+        tracks.entry(Subject::Volume(name)).or_default().add(now.1, of_size(size));
+    }
     if let Some(reading) = machine {
         tracks.entry(Subject::Node).or_default().read(now, reading);
     }
+}
+
+/// Curves need no more digits than these numbers have.
+#[allow(clippy::cast_precision_loss)]
+fn of_size(size: u64) -> Values {
+    [size as f32, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0]
 }
 
 /// Adds the readings of running containers to their histories and those of their services. Forgets containers that are gone.
@@ -293,7 +327,7 @@ fn take(
     tracks.retain(|subject, track| match subject {
         Subject::Node => true,
         Subject::Container(id) => known.contains(id),
-        Subject::Service(_) => track.age(now.1),
+        Subject::Service(_) | Subject::Volume(_) => track.age(now.1),
     });
     let mut services: HashMap<Subject, Values> = HashMap::new();
     for (id, service, reading) in running {

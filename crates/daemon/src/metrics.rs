@@ -2,12 +2,13 @@
 //! somebody asks.
 //!
 //! Figures of containers have cAdvisor's names and labels, those of the process the names of Prometheus' own clients. So
-//! existing dashboards fit. All others begin with `gantry_`. There are a few for each running container and each service,
-//! so their number is bounded by what runs.
+//! existing dashboards fit. All others begin with `gantry_`. There are a few for each running container, each service and
+//! each network. Of each kind only [`NAMED`] are named, and a figure tells how many are left out.
 
 mod containers;
 mod front;
 mod jobs;
+mod networks;
 mod node;
 pub mod plugins;
 mod swarm;
@@ -29,6 +30,17 @@ use std::fmt;
 use std::sync::Arc;
 
 const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// So many containers, services, networks and jobs are named at most.
+const NAMED: usize = 1000;
+
+/// Keeps the first of a list. Returns the figure that tells how many were left out.
+fn bound<T>(all: &mut Vec<T>, name: &'static str) -> Figure {
+    let left_out = all.len().saturating_sub(NAMED);
+    all.truncate(NAMED);
+    Figure::gauge(name, "So many have no figures of their own, because there are too many")
+        .of(number(left_out))
+}
 
 /// Names of labels with their values.
 type Labels = Vec<(&'static str, String)>;
@@ -106,6 +118,7 @@ pub fn routes() -> Router<Arc<Daemon>> {
 async fn metrics(daemon: Shared) -> Reply {
     let mut figures = node::figures(&daemon);
     figures.extend(containers::figures(&daemon).await);
+    figures.extend(networks::figures(&daemon));
     figures.extend(swarm::figures(&daemon));
     figures.extend(jobs::figures(&daemon));
     figures.extend(node::registry(&daemon).await);
@@ -123,6 +136,15 @@ async fn metrics(daemon: Shared) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_is_left_out_is_counted() {
+        for (count, kept, left_out) in [(3, 3, 0.0), (NAMED, NAMED, 0.0), (NAMED + 7, NAMED, 7.0)] {
+            let mut all: Vec<usize> = (0..count).collect();
+            assert_eq!(bound(&mut all, "a").values, [(Labels::new(), left_out)]);
+            assert_eq!(all, (0..kept).collect::<Vec<_>>());
+        }
+    }
 
     #[test]
     fn figures_are_written_as_openmetrics() {

@@ -14,6 +14,7 @@
 //! its connections come through the API's socket.
 
 mod access;
+mod addresses;
 mod api;
 mod deploy;
 mod live;
@@ -22,6 +23,7 @@ mod signed;
 
 pub use access::Access;
 pub(crate) use access::is_loopback;
+pub(crate) use addresses::addresses;
 pub(crate) use api::ask;
 pub use deploy::confine;
 

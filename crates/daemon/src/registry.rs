@@ -16,8 +16,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 mod collection;
+mod events;
 mod warden;
 
+pub(crate) use events::forward_events;
 pub use warden::Warden;
 
 /// The default data folder of `gantry registry`.

@@ -3,6 +3,9 @@ import { build } from "esbuild";
 import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { gzipSync } from "node:zlib";
 
+/** All files together, compressed, stay below so many bytes. */
+const MOST = 300_000;
+
 const dist = new URL("../dist/", import.meta.url);
 const result = await build({
   entryPoints: { app: "src/main.tsx", style: "src/style.css" },
@@ -25,10 +28,8 @@ const files = result.outputFiles.map((file) => [file.path.split("/").pop(), file
 for (const name of ["index.html", "icon.svg"]) {
   files.push([name, await readFile(new URL(`src/${name}`, import.meta.url))]);
 }
-let total = 0;
-for (const [name, contents] of files) {
-  const packed = gzipSync(contents, { level: 9 });
-  total += packed.length;
-  await writeFile(new URL(`${name}.gz`, dist), packed);
-}
+const packed = files.map(([name, contents]) => [name, gzipSync(contents, { level: 9 })]);
+const total = packed.reduce((sum, [, contents]) => sum + contents.length, 0);
+if (total >= MOST) throw new Error(`the panel has ${total} bytes compressed, and must stay below ${MOST}`);
+for (const [name, contents] of packed) await writeFile(new URL(`${name}.gz`, dist), contents);
 console.log(`panel: ${files.length} files, ${Math.ceil(total / 1024)} KiB compressed`);

@@ -80,6 +80,9 @@ impl Registry {
         self.claims.watch();
         let done = self.collect_all(grace, self.retention(untagged));
         self.claims.end_watch(grace);
+        if let Ok(Collected { blobs: 1.., bytes, .. }) = &done {
+            self.tell(crate::News::Collected(*bytes));
+        }
         done
     }
 

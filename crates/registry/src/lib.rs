@@ -5,7 +5,7 @@
 //! knows what pushes under way rely on, and `gate` keeps the two apart. The `http` module reads requests and writes
 //! answers, and `range` writes answers with parts of blobs. [`problem`] has the specification's error codes,
 //! [`access`] the rights, and [`tls`] the certificate. [`remote`] reaches other registries: `cache` fetches from one, and
-//! `replication` sends them what is in their `outbox`.
+//! `replication` sends them what is in their `outbox`. `news` tells the daemon what has changed.
 //!
 //! Tasks (`serve`): one per connection; a timer that collects garbage; one that renews the lease on a bucket; one for each
 //! replica; with TLS one that accepts, and one for each handshake. All end with the stop signal. A change and a cache's
@@ -26,6 +26,7 @@ pub mod collect;
 mod gate;
 mod http;
 pub mod manifest;
+mod news;
 mod outbox;
 pub mod problem;
 mod range;
@@ -43,6 +44,7 @@ use cache::Cache;
 use claim::Claims;
 pub use collect::{Collected, Retention, Waste};
 use gate::Gate;
+pub use news::News;
 use outbox::Outbox;
 use problem::Problem;
 use remote::{Link, Relation};
@@ -149,6 +151,7 @@ pub struct Registry {
     pub(crate) cache: Option<Arc<Cache>>,
     pub(crate) outboxes: Vec<Arc<Outbox>>,
     pub(crate) is_read_only: bool,
+    news: tokio::sync::broadcast::Sender<News>,
     /// Whether the storage may still have the outboxes of former replicas.
     has_former_outboxes: AtomicBool,
 }
@@ -206,6 +209,7 @@ impl Registry {
             spool,
             cache,
             is_read_only,
+            news: tokio::sync::broadcast::Sender::new(news::KEPT),
             has_former_outboxes: AtomicBool::new(true),
         }))
     }

@@ -13,6 +13,7 @@ use gantry_model::json;
 use gantry_model::reference::valid_tag;
 
 use crate::Registry;
+use crate::news::News;
 use crate::outbox::{Act, Change, Note};
 use crate::problem::Problem;
 use crate::repository::Name;
@@ -140,6 +141,14 @@ fn check_head(schema: u32, own: Option<&str>, sent: &str) -> Result<()> {
     }
 }
 
+/// How clients write a manifest's name.
+fn reference(name: &Name, selector: &Selector) -> String {
+    match selector {
+        Selector::Tag(tag) => format!("{}:{tag}", name.as_str()),
+        Selector::Digest(digest) => format!("{}@{digest}", name.as_str()),
+    }
+}
+
 impl Registry {
     /// Finds a manifest.
     pub(crate) async fn find(self: &Arc<Self>, name: &Name, selector: &Selector) -> Result<Option<Served>> {
@@ -221,6 +230,7 @@ impl Registry {
             // It may belong to an index that has not arrived yet.
             self.claims.make(name, &digest);
         }
+        self.tell(News::Pushed(reference(name, selector)));
         Ok(Accepted { digest, subject: references.subject })
     }
 
@@ -300,7 +310,7 @@ impl Registry {
                 let former = former.ok_or_else(|| Problem::ManifestUnknown(format!("tag {tag}")))?;
                 let _notes = self.note(name, Act::Delete, None, vec![tag.clone()], author)?;
                 self.touch_manifest(name, &former)?;
-                self.repositories.remove_tag(name, tag)
+                self.repositories.remove_tag(name, tag)?;
             }
             Selector::Digest(digest) => {
                 let known = self.repositories.manifest(name, digest)?;
@@ -308,9 +318,11 @@ impl Registry {
                 let subject = self.references_of(digest, &media_type)?.subject;
                 let tags = self.repositories.tagged(name)?.remove(digest).unwrap_or_default();
                 let _notes = self.note(name, Act::Delete, Some(*digest), tags.clone(), author)?;
-                self.forget_manifest(name, digest, &tags, subject)
+                self.forget_manifest(name, digest, &tags, subject)?;
             }
         }
+        self.tell(News::Deleted(reference(name, selector)));
+        Ok(())
     }
 
     /// Removes a manifest from the repository, with those of these tags that still lead to it.

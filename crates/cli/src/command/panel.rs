@@ -2,17 +2,19 @@
 //!
 //! The browser talks to this process, which passes every connection on through the API. So no node has to listen for it.
 
+mod managers;
+
 use crate::client::{Call, Client};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::At;
 use clap::Args;
+use managers::Managers;
 use serde_json::Value;
 use std::io::{ErrorKind, Write};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 
 /// The usual port.
 const PORT: u16 = 9321;
@@ -37,17 +39,14 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let also = arguments.also.iter().map(|address| {
         Ok(Arc::new(Client::new(own.host().another(address)?).with_token(own.token().map(str::to_owned))))
     });
-    let managers = Managers {
-        all: [Ok(Arc::clone(&own))].into_iter().chain(also).collect::<Result<_>>()?,
-        present: AtomicUsize::new(0),
-    };
+    let managers = Arc::new(Managers::new(Arc::clone(&own), also.collect::<Result<_>>()?));
     let link: Value = own.json_unversioned(Call::post("/gantry/panel/link")).await?;
+    managers.keep_learning().await;
     let listener = listen(arguments.port).await?;
     let port = listener.local_addr().map_err(|source| told("look at the own port", source))?.port();
     let address = format!("http://localhost:{port}/#token={}", link.text("Token"));
     println!("The link is good for one browser. Ctrl-C ends the panel.\nThe panel is at {address}");
     let _page = if arguments.no_browser { None } else { open(&address) };
-    let managers = Arc::new(managers);
     loop {
         let (browser, _) = listener.accept().await.map_err(|source| told("wait for the browser", source))?;
         let managers = Arc::clone(&managers);
@@ -81,30 +80,4 @@ pub fn open(address: &str) -> Option<tempfile::NamedTempFile> {
     // The address is on the screen in any case.
     drop(command.arg(page.path()).stdin(nothing()).stdout(nothing()).stderr(nothing()).spawn());
     Some(page)
-}
-
-/// The managers that can serve the panel.
-struct Managers {
-    all: Vec<Arc<Client>>,
-    /// The one that answered last.
-    present: AtomicUsize,
-}
-
-impl Managers {
-    /// Connects a browser with the first manager that answers.
-    async fn carry(&self, mut browser: TcpStream) {
-        let first = self.present.load(Ordering::Relaxed);
-        for offset in 0..self.all.len() {
-            let place = (first + offset) % self.all.len();
-            match self.all[place].hijack(Call::post("/gantry/panel/connect")).await {
-                Ok(mut panel) => {
-                    self.present.store(place, Ordering::Relaxed);
-                    // Either side may go at any time.
-                    drop(tokio::io::copy_bidirectional(&mut browser, &mut panel.io).await);
-                    return;
-                }
-                Err(error) => eprintln!("{}: {error}", self.all[place].host()),
-            }
-        }
-    }
 }

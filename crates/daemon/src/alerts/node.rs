@@ -62,7 +62,8 @@ fn disk(daemon: &Daemon, limits: &Limits) -> Option<Alert> {
         daemon.settings.data_root.display(),
         daemon.name
     );
-    let advice = "Remove what nothing uses: `gantry system prune --all`";
+    // Alerts are read on other nodes, too.
+    let advice = format!("Remove what nothing uses. On {}, run `gantry system prune --all`", daemon.name);
     Some(Alert::new("DiskFull", severity, &daemon.name).summary(summary).advice(advice))
 }
 

@@ -10,16 +10,22 @@ const HEAD: &[u8] = b"gantry history 1\n";
 
 /// Stands before the names of services. No container's id begins with it.
 const SERVICE: &str = "service ";
+/// The same for volumes.
+const VOLUME: &str = "volume ";
 
 fn name(subject: &Subject) -> String {
     match subject {
         Subject::Node => String::new(),
         Subject::Container(id) => id.clone(),
         Subject::Service(name) => format!("{SERVICE}{name}"),
+        Subject::Volume(name) => format!("{VOLUME}{name}"),
     }
 }
 
 fn subject(name: &str) -> Subject {
+    if let Some(volume) = name.strip_prefix(VOLUME) {
+        return Subject::Volume(volume.to_owned());
+    }
     match name.strip_prefix(SERVICE) {
         Some(service) => Subject::Service(service.to_owned()),
         None if name.is_empty() => Subject::Node,

@@ -1,6 +1,6 @@
 //! Figures of the running containers, with cAdvisor's names and labels.
 
-use super::{Figure, Labels, number};
+use super::{Figure, Labels, bound, number};
 use crate::daemon::{Daemon, KEPT_LABELS};
 use gantry_engine::stats::Stats;
 use gantry_engine::{ContainerView, HealthStatus};
@@ -35,12 +35,16 @@ fn parts<'a, I: Iterator<Item = (String, f64)>>(
     figure
 }
 
-/// All of them.
+/// All of them. Of too many containers the oldest are named, so that series don't come and go.
 pub async fn figures(daemon: &Daemon) -> Vec<Figure> {
-    let running = daemon.running().await.into_iter();
-    let all: Vec<Used> =
-        running.map(|(view, stats)| Used { labels: labels(daemon, &view), view, stats }).collect();
-    [usage(&all), traffic(&all), state(&all)].into_iter().flatten().collect()
+    let mut running = daemon.running().await;
+    running.sort_by_key(|(view, _)| view.created);
+    let left_out = bound(&mut running, "gantry_containers_left_out");
+    let all: Vec<Used> = running
+        .into_iter()
+        .map(|(view, stats)| Used { labels: labels(daemon, &view), view, stats })
+        .collect();
+    [usage(&all), traffic(&all), state(&all), vec![left_out]].into_iter().flatten().collect()
 }
 
 fn labels(daemon: &Daemon, view: &ContainerView) -> Labels {

@@ -1,12 +1,9 @@
 //! Figures of jobs. There may be a hundred thousand, so only those in trouble are named.
 
-use super::{Figure, number};
+use super::{Figure, NAMED, number};
 use crate::daemon::Daemon;
 use gantry_model::job::{RunState, TroubleKind};
 use gantry_planner::job::troubles;
-
-/// So many jobs are named at most.
-const NAMED: usize = 1000;
 
 /// All of them; none on a worker.
 pub fn figures(daemon: &Daemon) -> Vec<Figure> {

@@ -1,6 +1,6 @@
 //! Figures of the swarm. Each manager has them, from what it knows itself, so they stay when there is no leader.
 
-use super::{Figure, number};
+use super::{Figure, bound, number};
 use crate::daemon::Daemon;
 use gantry_model::service::{Service, ServiceMode};
 use gantry_model::task::TaskState;
@@ -47,27 +47,28 @@ pub fn figures(daemon: &Daemon) -> Vec<Figure> {
     figures
 }
 
-fn services(state: &State) -> [Figure; 2] {
-    let count = |wanted: fn(&State, &Service) -> f64| {
-        let values =
-            state.standing_services().map(|service| (service.spec.name.clone(), wanted(state, service)));
-        values.collect::<BTreeMap<String, f64>>()
-    };
-    let wanted = count(|state, service| match service.spec.mode {
+/// Of too many services, those that lack tasks are named first: alerts are about them.
+fn services(state: &State) -> [Figure; 3] {
+    let wanted = |service: &Service| match service.spec.mode {
         ServiceMode::Replicated { replicas } => number(service.replicas().unwrap_or(replicas)),
         _ => {
             let tasks = state.tasks_of_service(&service.id);
             number(tasks.filter(|task| task.desired_state <= TaskState::Running).count())
         }
-    });
-    let running = count(|state, service| {
-        number(state.tasks_of_service(&service.id).filter(|task| serves(state, task)).count())
-    });
-    let by = |figure: Figure, values: &BTreeMap<String, f64>| {
-        figure.by("service", values.iter().map(|(service, count)| (service.as_str(), *count)))
     };
+    let running = |service: &Service| {
+        number(state.tasks_of_service(&service.id).filter(|task| serves(state, task)).count())
+    };
+    let mut all: Vec<(&str, f64, f64)> = state
+        .standing_services()
+        .map(|service| (service.spec.name.as_str(), wanted(service), running(service)))
+        .collect();
+    all.sort_by_key(|(name, wanted, running)| (running >= wanted, *name));
     [
-        by(Figure::gauge("gantry_service_tasks_wanted", "Tasks that a service shall have"), &wanted),
-        by(Figure::gauge("gantry_service_tasks_running", "Tasks of a service that run"), &running),
+        bound(&mut all, "gantry_services_left_out"),
+        Figure::gauge("gantry_service_tasks_wanted", "Tasks that a service shall have")
+            .by("service", all.iter().map(|(name, wanted, _)| (*name, *wanted))),
+        Figure::gauge("gantry_service_tasks_running", "Tasks of a service that run")
+            .by("service", all.iter().map(|(name, _, running)| (*name, *running))),
     ]
 }

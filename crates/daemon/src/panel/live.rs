@@ -235,6 +235,9 @@ struct NodeRow<'a> {
     memory_bytes: i64,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     paths: &'a [gantry_model::node::PathTrouble],
+    /// Where a manager serves the panel itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    panel: Option<String>,
 }
 
 fn node_row(node: &Node) -> NodeRow<'_> {
@@ -252,6 +255,7 @@ fn node_row(node: &Node) -> NodeRow<'_> {
         nano_cpus: node.description.resources.nano_cpus,
         memory_bytes: node.description.resources.memory_bytes,
         paths: &node.paths,
+        panel: manager.and_then(|_| node.addresses().find(|address| address.starts_with("https://"))),
     }
 }
 

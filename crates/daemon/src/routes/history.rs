@@ -1,5 +1,5 @@
 //! `GET /gantry/history`: what this node, one of its containers or all containers of a service here have used. Parameters:
-//! `container` or `service`, and `span=hour|day|now`.
+//! `container`, `service` or `volume` (its size), and `span=hour|day|now`.
 
 use crate::daemon::{Daemon, Shared};
 use crate::history::{Span, Subject};
@@ -26,7 +26,9 @@ async fn history(daemon: Shared, call: Call) -> Reply {
     let subject = match (call.query.text("container"), call.query.text("service")) {
         (Some(name), _) => Subject::Container(daemon.engine.containers.get(name)?.id.to_string()),
         (None, Some(service)) => Subject::Service(service.to_owned()),
-        (None, None) => Subject::Node,
+        (None, None) => {
+            call.query.text("volume").map_or(Subject::Node, |name| Subject::Volume(name.to_owned()))
+        }
     };
     stream::json(&daemon.history.curves(&subject, span))
 }

@@ -27,6 +27,7 @@ async fn show(daemon: Shared) -> Reply {
         tags.into_iter().map(|(name, tags)| json!({"Name": name, "Tags": tags})).collect();
     stream::json(&json!({
         "Address": address,
+        "Folder": daemon.settings.data_root.join("registry").to_string_lossy(),
         "Repositories": repositories,
         "Blobs": usage.blobs,
         "Size": usage.bytes,

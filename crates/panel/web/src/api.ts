@@ -112,6 +112,33 @@ export async function comeBack(query: URLSearchParams): Promise<void> {
   await enter({ Return: { Ticket: ticket, State: query.get("state") ?? "", Code: query.get("code") ?? "", Issuer: query.get("iss") ?? "" } });
 }
 
+/** Marks the address of a tab that gets its session from the one that has opened it. */
+export const HANDOVER = "?handover";
+
+/** Opens this page at another manager. The session is in no address, and goes only to a tab that has the manager's certificate. */
+export function goOnAt(address: string): void {
+  const { origin } = new URL(address);
+  const tab = open(`${origin}/${HANDOVER}${location.hash}`);
+  const give = (event: MessageEvent) => {
+    if (!tab || event.source !== tab || event.origin !== origin) return;
+    removeEventListener("message", give);
+    tab.postMessage(session(), origin);
+  };
+  addEventListener("message", give);
+}
+
+/** Asks the tab that has opened this one for its session. Without an answer, the user logs in. */
+export async function takeOver(): Promise<void> {
+  const opener: Window | null = window.opener;
+  if (!opener) return;
+  const given = await new Promise<unknown>((done) => {
+    addEventListener("message", (event) => event.source === opener && done(event.data));
+    setTimeout(done, 10_000);
+    opener.postMessage(HANDOVER, "*");
+  });
+  if (typeof given === "string") localStorage.setItem(SESSION, given);
+}
+
 export async function leave(): Promise<void> {
   // Without an answer the session ends by itself later.
   await ask("/session", { method: "DELETE" }).catch(() => {});

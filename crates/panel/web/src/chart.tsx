@@ -104,7 +104,7 @@ function Chart({ kind: { title, unit, least }, times, lines, span }: { kind: Kin
 /** Something that has a history. Of a service, each node has a part. */
 export interface Source {
   label: string;
-  parts: { way: string; of?: "container" | "service"; id?: string }[];
+  parts: { way: string; of?: "container" | "service" | "volume"; id?: string }[];
 }
 
 export function ofNode(way: string, label: string): Source {
@@ -113,6 +113,10 @@ export function ofNode(way: string, label: string): Source {
 
 export function ofContainer(way: string, id: string, label: string): Source {
   return { label, parts: [{ way, of: "container", id }] };
+}
+
+export function ofVolume(way: string, name: string, label = name): Source {
+  return { label, parts: [{ way, of: "volume", id: name }] };
 }
 
 /** All containers that a service has had, also those that an update has replaced. */
@@ -126,6 +130,7 @@ const KINDS: Kind[] = [
   { title: "Network", names: ["Received", "Sent"], unit: (value) => `${bytes(value)}/s`, least: 1_000 },
   { title: "Disk", names: ["Read", "Written"], unit: (value) => `${bytes(value)}/s`, least: 1_000 },
   { title: "Processes", names: ["Processes"], unit: (value) => String(Math.round(value)), least: 2 },
+  { title: "Size of volumes", names: ["Size"], unit: bytes, least: 1_000 },
 ];
 
 /** The value of a list at times that are `step` apart. Busy nodes look less often, so a value is good for two more steps. */
@@ -135,7 +140,7 @@ function aligned(times: number[], values: number[], step: number): (time: number
 }
 
 /** The curves of some sources. With `each`, people may look at those instead. */
-export function Curves({ of, each = [] }: { of: Source[]; each?: Source[] }) {
+export function Curves({ of, each = [], none = "No figures yet: they are taken every ten seconds." }: { of: Source[]; each?: Source[]; none?: string }) {
   const [span, setSpan] = useState("hour");
   const [isEach, setEach] = useState(false);
   const all = isEach ? each : of;
@@ -147,7 +152,9 @@ export function Curves({ of, each = [] }: { of: Source[]; each?: Source[] }) {
       return { label, parts: answers.filter((part) => part?.Times?.length) };
     }));
   const key = JSON.stringify(shown);
-  const [histories] = usePolled<{ label: string; parts: Json[] }[]>(read, 10_000, span, key);
+  const [answer] = usePolled(async (signal) => ({ span, all: await read(signal) }), 10_000, span, key);
+  // The points of an hour are no day.
+  const histories: { label: string; parts: Json[] }[] | undefined = answer?.span === span ? answer.all : undefined;
   if (noSystem.value) return <Card title="Use is not shown"><p class="quiet">{noSystem.value}</p></Card>;
   const known = (histories ?? []).filter((one) => one.parts.length > 0);
   const step = span === "hour" ? 10 : 300;
@@ -167,11 +174,13 @@ export function Curves({ of, each = [] }: { of: Source[]; each?: Source[] }) {
       </select>
     </div>
   );
+  // Volumes have a size and nothing else.
+  const having = ([name = ""]: string[]) => known.filter(({ parts }) => parts[0][name]?.length);
   const lines = (names: string[]): Line[] =>
-    known.flatMap(({ parts, label }) =>
+    having(names).flatMap(({ parts, label }, _, all) =>
       names.map((name) => {
         const values = parts.map((part) => aligned(part.Times, part[name], step));
-        const words = [known.length > 1 ? label : "", names.length > 1 || known.length === 1 ? name.toLowerCase() : ""];
+        const words = [all.length > 1 ? label : "", names.length > 1 || all.length === 1 ? name.toLowerCase() : ""];
         const sum = (time: number) => values.reduce<number | null>((sum, value) => {
           const own = value(time);
           return own === undefined ? sum : (sum ?? 0) + own;
@@ -182,9 +191,9 @@ export function Curves({ of, each = [] }: { of: Source[]; each?: Source[] }) {
   return (
     <Card title="Usage" aside={aside}>
       {all.length > MOST && <p class="quiet">These are the first {MOST} of {all.length}.</p>}
-      {known.length === 0 ? <p class="quiet">{histories ? "No figures yet: they are taken every ten seconds." : "Loading…"}</p> : (
+      {known.length === 0 ? <p class="quiet">{histories ? none : "Loading…"}</p> : (
         <div class="charts">
-          {KINDS.map((kind) => <Chart key={kind.title} kind={kind} times={times} lines={lines(kind.names)} span={span} />)}
+          {KINDS.filter((kind) => having(kind.names).length > 0).map((kind) => <Chart key={kind.title} kind={kind} times={times} lines={lines(kind.names)} span={span} />)}
         </div>
       )}
     </Card>

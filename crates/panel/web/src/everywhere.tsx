@@ -92,6 +92,10 @@ export function useContainers(filter: string, every = 5_000): { all: Member[] | 
   };
 }
 
+export function TaskLink({ id, name = id.slice(0, 12) }: { id: string; name?: string }) {
+  return <a class="task" href={to("tasks", id)}>{name}</a>;
+}
+
 export function ContainerLink({ way, id, name }: { way: string; id: string; name?: string }) {
   return <a href={to("containers", way, id)} title={name}>{name ? container(name) : id.slice(0, 12)}</a>;
 }

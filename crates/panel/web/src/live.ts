@@ -2,6 +2,7 @@
 
 import { computed, signal } from "@preact/signals";
 import { ask, connect, get, isIn, noSystem } from "./api";
+import { route, to } from "./route";
 
 export interface Here {
   Name: string;
@@ -26,6 +27,8 @@ export interface Node {
   NanoCPUs: number;
   MemoryBytes: number;
   Paths?: { Peer: string; Detail: string }[];
+  /** Where a manager serves the panel itself. */
+  Panel?: string;
 }
 
 export interface Port {
@@ -98,7 +101,7 @@ export const tasksByService = computed(() => group(tasks.value.values(), (task) 
 export const tasksByNode = computed(() => group(tasks.value.values(), (task) => task.NodeID));
 
 /** A task's state in a word. One that runs until its replacement serves is on its way out. */
-export function stateOf(task: Task): string {
+export function stateOf(task: Pick<Task, "State" | "Desired">): string {
   return (task.Desired === "shutdown" || task.Desired === "remove") && task.State === "running" ? "stopping" : task.State;
 }
 
@@ -164,8 +167,16 @@ export function follow(): void {
   const socket = connect("/live");
   let isFirst = true;
   lastWord = Date.now();
+  const end = () => {
+    clearInterval(watch);
+    // The browser would wait for the other side to close, too.
+    socket.onclose = socket.onmessage = null;
+    socket.close();
+    silentSince.value ??= Date.now();
+    setTimeout(again, 1_000);
+  };
   // A connection that says nothing is dead, even if nobody has closed it.
-  const watch = setInterval(() => Date.now() - lastWord > 30_000 && socket.close(), 5_000);
+  const watch = setInterval(() => Date.now() - lastWord > 30_000 && end(), 5_000);
   socket.onmessage = (message) => {
     lastWord = Date.now();
     const change: Change = JSON.parse(message.data as string);
@@ -178,6 +189,10 @@ export function follow(): void {
     }
     const gone = change.Gone ?? [];
     if (change.Here) {
+      const [kind = "", way, ...rest] = route.value;
+      const former = here.value?.NodeID;
+      // The page of a container stays that of the same one when another manager answers.
+      if (way === "here" && !["applications", "deploy"].includes(kind) && former && former !== change.Here.NodeID) location.replace(to(kind, former, ...rest));
       here.value = change.Here;
       noSystem.value = change.Here.NoSystem ?? "";
     }
@@ -186,16 +201,13 @@ export function follow(): void {
     services.value = changed(services.value, change.Services, gone);
     tasks.value = changed(tasks.value, change.Tasks, gone);
   };
-  socket.onclose = () => {
-    clearInterval(watch);
-    silentSince.value ??= Date.now();
-    setTimeout(again, 1_000);
-  };
+  socket.onclose = end;
 }
 
 async function again(): Promise<void> {
   try {
-    await ask("/api/here/_ping");
+    // A machine that is off refuses nothing. `gantry panel` waits ten seconds for it before it asks the next one.
+    await ask("/api/here/_ping", { signal: AbortSignal.timeout(15_000) });
   } catch {
     // Without a session the page asks for one. Without an answer it tries again.
     if (isIn.value) setTimeout(again, 1_000);

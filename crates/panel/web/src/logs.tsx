@@ -1,20 +1,26 @@
-// Logs of a container or of all tasks of a service: followed and searched.
+// Logs of a container or of all tasks of a service: followed, and searched from their first line.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ask as request, at, connect } from "./api";
 import { nodeName, tasks } from "./live";
 import { isContinued, LEVELS, levelOf, type Level } from "./levels";
 import { Card, Trouble } from "./ui";
+import { many } from "./words";
 
 /** Older lines are dropped. */
 const KEPT = 5_000;
 /** Most lines that are added at the same time. */
-const AT_ONCE = 500;
+const AT_ONCE = 1_000;
+/** A search begins when no key was pressed for so many milliseconds. */
+const TYPING = 300;
 
 interface Line {
   time: string;
+  /** The id of its task, in the log of a service. */
+  task?: string;
   source: string;
   text: string;
+  level?: Level | undefined;
 }
 
 /** Takes frames of 8 bytes head and a payload out of a stream, or the raw bytes of a terminal. */
@@ -23,7 +29,17 @@ class Frames {
   private readonly texts = [new TextDecoder(), new TextDecoder(), new TextDecoder(), new TextDecoder()];
   private readonly open = ["", "", "", ""];
 
-  constructor(private readonly isRaw: boolean) {}
+  private readonly isRaw: boolean;
+
+  /** `kind` is the content type of the answer. */
+  constructor(kind: string | null) {
+    this.isRaw = kind !== "application/vnd.docker.multiplexed-stream";
+  }
+
+  /** The lines that have no end. */
+  end(): string[] {
+    return this.open.filter(Boolean);
+  }
 
   take(bytes: Uint8Array): string[] {
     if (this.isRaw) return this.lines(1, bytes);
@@ -59,15 +75,16 @@ function read(text: string, hasDetails: boolean): Line {
   let time = "";
   text = text.replace(STAMP, (_, stamp: string) => ((time = stamp), ""));
   let source = "";
+  let id = "";
   if (hasDetails) {
     text = text.replace(ORIGIN, (details) => {
-      const id = /task\.id=(\w+)/.exec(details)?.[1] ?? "";
+      id = /task\.id=(\w+)/.exec(details)?.[1] ?? "";
       const task = tasks.value.get(id);
       source = task ? `${task.Slot || nodeName(task.NodeID)}` : id.slice(0, 8);
       return "";
     });
   }
-  return { time, source, text: text.replace(ESCAPES, "") };
+  return { time, task: id, source, text: text.replace(ESCAPES, "") };
 }
 
 const CLOCK = new Intl.DateTimeFormat("sv", { hour: "2-digit", minute: "2-digit", second: "2-digit" });
@@ -80,13 +97,9 @@ function shownTime(stamp: string): string {
   return isToday ? CLOCK.format(time) : `${time.toLocaleDateString("sv")} ${CLOCK.format(time)}`;
 }
 
-/** The levels that lines have got, by their source: the next lines of a stack have the same. */
-type Last = Map<string, Level | undefined>;
-
-function row(line: Line, last: Last): HTMLElement {
+function row(line: Line): HTMLElement {
   const row = document.createElement("div");
-  const level = levelOf(line.text) ?? (isContinued(line.text) ? last.get(line.source) : undefined);
-  last.set(line.source, level);
+  const { level } = line;
   row.dataset.level = level ?? "";
   const add = (tag: string, text: string, title = "") => {
     const part = document.createElement(tag);
@@ -113,103 +126,183 @@ export interface Source {
   isService?: boolean;
 }
 
+/** Which lines are shown. */
+interface Wanted {
+  /** In lower case. */
+  words: string;
+  /** How many of the levels; all lines without a choice. */
+  worst: number;
+}
+
+/** Reads one source: it may search all that is there, and then follows. */
+class Reader {
+  /** The time of each task's newest line. The tasks of a service don't write in turn. */
+  private readonly seen = new Map<string, string>();
+  /** The next lines of a stack have the level of its first one. */
+  private readonly levels = new Map<string, Level | undefined>();
+  /** From when on the next connection wants lines. */
+  private since = "";
+  private socket?: WebSocket;
+
+  constructor(private readonly source: Source, private readonly wanted: Wanted, private readonly stop: AbortSignal) {
+    stop.addEventListener("abort", () => this.socket?.close());
+  }
+
+  private address(query: string, way?: string): string {
+    const { path, isService } = this.source;
+    return at(this.source.way, `${path}?stdout=1&stderr=1&timestamps=1&${query}${isService ? "&details=1" : ""}`, way);
+  }
+
+  /** The wanted lines among those that are newer than `known`. */
+  private take(texts: string[], known: ReadonlyMap<string, string>): Line[] {
+    const { name, isService = false } = this.source;
+    const { words, worst } = this.wanted;
+    return texts.map((text) => read(text, isService)).filter((line) => {
+      const task = line.task ?? "";
+      if (line.time && line.time <= (known.get(task) ?? "")) return false;
+      if (line.time > (this.seen.get(task) ?? "")) this.seen.set(task, line.time);
+      if (name) line.source = line.source ? `${name}.${line.source}` : name;
+      line.level = levelOf(line.text) ?? (isContinued(line.text) ? this.levels.get(task) : undefined);
+      this.levels.set(task, line.level);
+      // A line without a time is the daemon's. It may say that a node is missing from the search.
+      if (!line.time) return true;
+      return `${line.source} ${line.text}`.toLowerCase().includes(words) && (worst === 0 || LEVELS.slice(0, worst).includes(line.level as Level));
+    });
+  }
+
+  /** Goes through the whole log. Only what is found stays in the browser. */
+  async search(found: (lines: Line[], searched: number) => void): Promise<void> {
+    const answer = await request(this.address("tail=all"), { signal: this.stop });
+    // The node's clock at the beginning: what is written during the search comes afterwards.
+    this.since = String(Date.parse(answer.headers.get("Date") ?? new Date().toISOString()) / 1000 - 1);
+    const frames = new Frames(answer.headers.get("Content-Type"));
+    const take = (texts: string[]) => found(this.take(texts, new Map()), texts.length);
+    const pieces = answer.body?.getReader();
+    for (let piece = await pieces?.read(); piece?.value; piece = await pieces?.read()) take(frames.take(piece.value));
+    take(frames.end());
+  }
+
+  /** Follows the log, also over pauses. Without a search before, it begins with the last `tail` lines. */
+  follow(tail: number, found: (lines: Line[]) => void, trouble: (text: string) => void): void {
+    if (this.stop.aborted) return;
+    const again = () => setTimeout(() => this.follow(tail, found, trouble), 2_000);
+    const known = new Map(this.seen);
+    const socket = connect(this.address(`follow=1&${this.since ? `since=${this.since}&tail=all` : `tail=${tail}`}`, "follow"));
+    this.socket = socket;
+    let frames: Frames | undefined;
+    let isFailed = false;
+    let hasNews = false;
+    socket.onopen = () => trouble("");
+    socket.onmessage = ({ data }) => {
+      if (typeof data === "string") {
+        frames = new Frames(data);
+        return;
+      }
+      hasNews = true;
+      found(this.take(frames?.take(new Uint8Array(data as ArrayBuffer)) ?? [], known));
+    };
+    socket.onclose = () => {
+      if (hasNews) this.since = [...this.seen.values()].sort().at(-1) ?? this.since;
+      if (!isFailed) again();
+    };
+    socket.onerror = async () => {
+      isFailed = true;
+      if (this.stop.aborted) return;
+      // A WebSocket doesn't tell why it was refused.
+      const reason = await request(this.address("tail=0")).then(() => undefined, (reason) => reason);
+      if (this.stop.aborted) return;
+      if (reason?.status === 403) return trouble(reason.message);
+      trouble("The log can't be read now. It goes on as soon as it can.");
+      again();
+    };
+  }
+}
+
+const inOrder = (lines: Line[]) => lines.sort((a, b) => Number(a.time > b.time) - Number(a.time < b.time));
+
+/** How far a search is. */
+interface Search {
+  found: number;
+  searched: number;
+  isOver: boolean;
+}
+
+function outcome({ found, searched, isOver }: Search): string {
+  if (!isOver) return `Searching: ${found} of ${many(searched, "line")} so far…`;
+  return `Found ${found} of ${many(searched, "line")}${found > KEPT ? `, and the last ${KEPT} are shown` : ""}.`;
+}
+
 export function Logs({ of }: { of: Source[] }) {
   const box = useRef<HTMLDivElement>(null);
   const [search, setSearch] = useState("");
+  const [words, setWords] = useState("");
   const [isFollowed, setFollowed] = useState(true);
-  /** How many of the levels are shown; all lines without a choice. */
   const [worst, setWorst] = useState(0);
   const [count, setCount] = useState(0);
   const [error, setError] = useState("");
+  const [unsearched, setUnsearched] = useState("");
+  const [progress, setProgress] = useState<Search>();
   const followed = useRef(true);
-  const wanted = useRef<(line: HTMLElement) => boolean>(() => true);
   followed.current = isFollowed;
-  const words = search.toLowerCase();
-  wanted.current = (line) =>
-    (!words || (line.textContent ?? "").toLowerCase().includes(words)) && (worst === 0 || LEVELS.slice(0, worst).includes(line.dataset.level as Level));
 
   useEffect(() => {
-    for (const line of box.current?.children ?? []) (line as HTMLElement).hidden = !wanted.current(line as HTMLElement);
-  }, [search, worst]);
+    const timer = setTimeout(() => setWords(search.toLowerCase()), TYPING);
+    return () => clearTimeout(timer);
+  }, [search]);
 
   useEffect(() => {
-    const last: Last = new Map();
+    const stop = new AbortController();
+    const isSearch = words !== "" || worst > 0;
+    const readers = of.map((source) => new Reader(source, { words, worst }, stop.signal));
     const show = (lines: Line[]) => {
       const place = box.current;
       if (!place || lines.length === 0) return;
-      const fresh = document.createDocumentFragment();
-      for (const line of lines.slice(-KEPT)) {
-        const shown = row(line, last);
-        shown.hidden = !wanted.current(shown);
-        fresh.append(shown);
-      }
-      place.append(fresh);
+      place.append(...lines.slice(-KEPT).map(row));
       while (place.children.length > KEPT) place.firstElementChild?.remove();
       setCount(place.children.length);
       if (followed.current) place.scrollTop = place.scrollHeight;
     };
     let pending: Line[] = [];
-    // A container may write faster than anybody can read. What is left out here is in `gantry logs`.
+    const state: Search = { found: 0, searched: 0, isOver: !isSearch };
     const timer = setInterval(() => {
-      const lines = pending.sort((a, b) => a.time.localeCompare(b.time));
+      if (!state.isOver) return setProgress({ ...state });
+      const lines = inOrder(pending);
       pending = [];
-      if (lines.length > AT_ONCE) {
-        const text = `… ${lines.length - AT_ONCE} lines are left out …`;
-        show([{ time: "", source: "", text }, ...lines.slice(-AT_ONCE)]);
-      } else {
-        show(lines);
-      }
+      // A container may write faster than anybody can read.
+      const note = { time: "", source: "", text: `… ${lines.length - AT_ONCE} lines are left out, but a search finds them …` };
+      show(isSearch || lines.length <= AT_ONCE ? lines : [note, ...lines.slice(-AT_ONCE)]);
     }, 250);
-    let isGone = false;
-    const sockets = new Map<string, WebSocket>();
-    const follow = (source: Source, last = "") => {
-      const { way, path, name, isService = false } = source;
-      // After a pause it goes on with the next line.
-      const since = last ? `since=${last}&tail=all` : `tail=${Math.ceil(1000 / of.length)}`;
-      const query = `stdout=1&stderr=1&follow=1&timestamps=1&${since}${isService ? "&details=1" : ""}`;
-      let frames: Frames | undefined;
-      const before = last;
-      const socket = connect(at(way, `${path}?${query}`, "follow"));
-      sockets.set(`${way}${path}`, socket);
-      let isFailed = false;
-      socket.onopen = () => setError("");
-      socket.onmessage = ({ data }) => {
-        if (typeof data === "string") {
-          frames = new Frames(data !== "application/vnd.docker.multiplexed-stream");
-          return;
-        }
-        const lines = frames?.take(new Uint8Array(data as ArrayBuffer)).map((line) => read(line, isService)) ?? [];
-        for (const line of lines) {
-          if (line.time && line.time <= before) continue;
-          if (line.time > last) last = line.time;
-          if (name) line.source = line.source ? `${name}.${line.source}` : name;
-          pending.push(line);
-        }
-      };
-      socket.onclose = () => {
-        if (isGone || isFailed) return;
-        setTimeout(() => isGone || follow(source, last), 2_000);
-      };
-      socket.onerror = async () => {
-        isFailed = true;
-        if (isGone) return;
-        // A WebSocket doesn't tell why it was refused.
-        const reason = await request(at(way, `${path}?stdout=1&tail=0`)).then(() => undefined, (reason) => reason);
-        if (isGone) return;
-        if (reason?.status === 403) return setError(reason.message);
-        setError("The log can't be read now. It goes on as soon as it can.");
-        setTimeout(() => isGone || follow(source, last), 2_000);
-      };
+    const add = (lines: Line[]) => lines.forEach((line) => pending.push(line));
+    const begin = async () => {
+      if (isSearch) {
+        const ends = await Promise.allSettled(readers.map((reader) => reader.search((lines, searched) => {
+          add(lines);
+          state.found += lines.filter((line) => line.time).length;
+          state.searched += searched;
+          if (pending.length > 2 * KEPT) pending = inOrder(pending).slice(-KEPT);
+        })));
+        if (stop.signal.aborted) return;
+        const failed = ends.flatMap((end) => (end.status === "rejected" ? [end.reason.message] : []));
+        if (failed.length > 0) setUnsearched(`Not all was searched: ${failed.join("; ")}`);
+        show(inOrder(pending));
+        pending = [];
+        state.isOver = true;
+        setProgress({ ...state });
+      }
+      readers.forEach((reader) => reader.follow(Math.ceil(AT_ONCE / of.length), add, setError));
     };
     box.current?.replaceChildren();
+    setCount(0);
+    setFollowed(true);
     setError("");
-    of.forEach((source) => follow(source));
+    setUnsearched("");
+    setProgress(isSearch ? { ...state } : undefined);
+    void begin();
     return () => {
-      isGone = true;
+      stop.abort();
       clearInterval(timer);
-      sockets.forEach((socket) => socket.close());
     };
-  }, [JSON.stringify(of)]);
+  }, [JSON.stringify(of), words, worst]);
 
   const scrolled = () => {
     const place = box.current;
@@ -228,10 +321,11 @@ export function Logs({ of }: { of: Source[] }) {
   );
   return (
     <Card title="Log" aside={aside}>
-      <Trouble text={error} />
+      <Trouble text={unsearched || error} />
       <div class="log" ref={box} onScroll={scrolled} tabIndex={0} role="log" aria-label="Log" aria-live="off" />
       <p class="quiet">
-        {count === 0 ? "No lines yet." : isFollowed ? "New lines appear at the end." : "Scroll to the end to follow."}
+        <span role="status" aria-busy={progress?.isOver === false}>{progress && `${outcome(progress)} `}</span>
+        {count === 0 && !progress ? "No lines yet." : isFollowed ? "New lines appear at the end." : "Scroll to the end to follow."}
       </p>
     </Card>
   );

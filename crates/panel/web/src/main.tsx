@@ -3,8 +3,8 @@
 import { signal } from "@preact/signals";
 import { render, type ComponentChild } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { ask, comeBack, enter, isIn, leave, visit } from "./api";
-import { alerts, follow, here, lookElsewhere, reachable, silentSince } from "./live";
+import { ask, comeBack, enter, goOnAt, HANDOVER, isIn, leave, takeOver, visit } from "./api";
+import { alerts, follow, here, lookElsewhere, nodes, reachable, silentSince } from "./live";
 import { ApplicationPage, Applications } from "./pages/applications";
 import { Containers, ContainerPage } from "./pages/containers";
 import { Deploy } from "./pages/deploy";
@@ -16,11 +16,12 @@ import { Overview } from "./pages/overview";
 import { RegistryPage } from "./pages/registry";
 import { SecretPage, Secrets } from "./pages/secrets";
 import { ServicePage, Services } from "./pages/services";
+import { TaskPage } from "./pages/tasks";
 import { Traffic } from "./pages/traffic";
 import { VolumePage, Volumes } from "./pages/volumes";
 import { route, to } from "./route";
-import { Overlays, Page, usePolled } from "./ui";
-import { ago } from "./words";
+import { Command, Overlays, Page, usePolled } from "./ui";
+import { ago, quoted } from "./words";
 
 const PAGES: [string, string, () => ComponentChild][] = [
   ["", "Overview", () => <Overview />],
@@ -37,13 +38,14 @@ const PAGES: [string, string, () => ComponentChild][] = [
 ];
 
 /** Pages that have no place of their own in the menu. */
-const WITHIN: Record<string, string> = { deploy: "applications", configs: "secrets", registry: "images" };
+const WITHIN: Record<string, string> = { deploy: "applications", configs: "secrets", registry: "images", tasks: "services" };
 
 function Current() {
   const [kind = "", first, second] = route.value;
   const key = `${first}/${second}`;
   if (kind === "applications" && first) return <ApplicationPage key={first} name={first} />;
   if (kind === "services" && first) return <ServicePage key={first} id={first} />;
+  if (kind === "tasks" && first) return <TaskPage key={first} id={first} />;
   if (kind === "nodes" && first) return <NodePage key={first} id={first} />;
   if (kind === "containers" && first && second) return <ContainerPage key={second} way={first} id={second} />;
   if (kind === "networks" && first && second) return <NetworkPage key={key} way={first} id={second} />;
@@ -55,6 +57,26 @@ function Current() {
   if (kind === "deploy") return <Deploy key={first} known={first} />;
   const page = PAGES.find(([name]) => name === kind);
   return <>{page ? page[2]() : <Page title="Not found"><p>There is no such page.</p></Page>}</>;
+}
+
+/** Says that the manager doesn't answer, and offers the others. */
+function Silence({ since }: { since: number }) {
+  const others = [...nodes.value.values()].filter((node) => node.Role === "manager" && node.State === "ready" && node.ID !== here.value?.NodeID);
+  others.sort((a, b) => a.Name.localeCompare(b.Name));
+  const served = others.filter((node) => node.Panel);
+  const [first] = others;
+  return (
+    <div class="banner">
+      <p role="alert">{here.value?.Name ?? "The manager"} last answered {ago(since / 1000)}. This page goes on as soon as it answers.</p>
+      {served.length > 0 && <p class="actions">{served.map((node) => <button key={node.ID} type="button" onClick={() => goOnAt(node.Panel ?? "")}>Go on at {node.Name}</button>)}</p>}
+      {served.length === 0 && first && (
+        <>
+          <p>Or ask another manager: {others.map((node) => `${node.Name} (${node.Addr})`).join(", ")}.</p>
+          <Command text={`gantry -H ${quoted(`ssh://${first.Addr.includes(":") ? `[${first.Addr}]` : first.Addr}`)} panel`} />
+        </>
+      )}
+    </div>
+  );
 }
 
 function Frame() {
@@ -92,7 +114,7 @@ function Frame() {
         </footer>
       </nav>
       <main id="main" tabIndex={-1}>
-        {silentSince.value && <p class="banner" role="alert">{here.value?.Name ?? "The manager"} last answered {ago(silentSince.value / 1000)}. This page goes on as soon as it answers.</p>}
+        {silentSince.value && <Silence since={silentSince.value} />}
         {here.value?.Error && <p class="banner" role="alert">{here.value.Error}</p>}
         <Current />
       </main>
@@ -146,7 +168,14 @@ async function start(): Promise<void> {
     history.replaceState(null, "", "/#/");
     await comeBack(query).catch(refuse);
   }
-  if (!isIn.value) isIn.value = await ask("/api/here/_ping").then(() => true, () => false);
+  const isKnown = () => ask("/api/here/_ping").then(() => true, () => false);
+  if (location.search === HANDOVER) {
+    history.replaceState(null, "", `/${location.hash}`);
+    // Nobody replaces a session that is good.
+    if (!(await isKnown())) await takeOver();
+    window.opener = null;
+  }
+  if (!isIn.value) isIn.value = await isKnown();
 }
 
 render(<App />, document.getElementById("app") as HTMLElement);

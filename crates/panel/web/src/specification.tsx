@@ -118,10 +118,20 @@ async function versions(id: string, application: string | undefined, signal: Abo
 /** The specification of a service, and what differs between two versions of it. */
 export function Specification({ id, application }: { id: string; application: string | undefined }) {
   const [all, error] = usePolled((signal) => versions(id, application, signal), 5_000, id, application);
+  return <><Trouble text={error} />{all && <Versions all={all} />}</>;
+}
+
+/** The specification of something that never changes. */
+export function Fixed({ spec }: { spec: Json }) {
+  return <Card title="Specification"><Document value={spec} /></Card>;
+}
+
+/** The newest of some specifications, and what differs between any two. */
+export function Versions({ all }: { all: Version[] }) {
   const [from, setFrom] = useState("");
   const [to, setTo] = useState("now");
-  const [now] = all ?? [];
-  if (!all || !now) return <Trouble text={error} />;
+  const [now] = all;
+  if (!now) return null;
   const version = (key: string) => all.find((version) => version.key === key);
   const old = version(from) ?? all[1];
   const fresh = version(to) ?? now;
@@ -132,7 +142,6 @@ export function Specification({ id, application }: { id: string; application: st
   );
   return (
     <>
-      <Trouble text={error} />
       {old && (
         <Card title="What differs" aside={<div class="tools">{choice("From", old, setFrom)}{choice("to", fresh, setTo)}</div>}>
           {(old.isPartial || fresh.isPartial) && <p class="quiet">Of the older one, the managers only know what its containers were made with.</p>}

@@ -50,8 +50,8 @@ export default function Terminal({ way, container }: { way: string; container: s
   return (
     <>
       <Trouble text={error} />
+      {(isOver || error) && <p><button type="button" onClick={() => setTurn(turn + 1)}>Start another shell</button></p>}
       <div class="terminal" ref={place} />
-      {(isOver || error) && <button type="button" onClick={() => setTurn(turn + 1)}>Start another shell</button>}
     </>
   );
 }

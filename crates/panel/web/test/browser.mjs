@@ -1,6 +1,6 @@
 // Drives the panel in a real browser: `node browser.mjs CASE ADDRESS`. The suite `panel` of the acceptance tests runs it.
 //
-// With SCREENSHOTS=FOLDER, the case "pages" also takes the pictures of the documentation.
+// With SCREENSHOTS=FOLDER, some cases also take the pictures of the documentation.
 
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -28,20 +28,25 @@ async function open(page, name) {
   await page.getByText("Loading…").first().waitFor({ state: "detached", timeout: LONG });
 }
 
-/** What the rules of accessibility say about the page. */
-async function findings(page) {
-  // The pages allow no scripts of others, but the debugger may run one.
-  await page.evaluate(axe);
-  const result = await page.evaluate(() => axe.run(document, { resultTypes: ["violations"] }));
-  return result.violations.map((one) => `${one.id}: ${one.help}: ${one.nodes.map((node) => node.target).join(" ")}`);
+/** What the rules of accessibility say about the page: all of them, or only some. */
+async function findings(page, runOnly) {
+  // The pages allow no scripts of others, but the debugger may run one. It is long, so each document gets it once.
+  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe);
+  return page.evaluate(async (runOnly) => {
+    const { violations } = await axe.run(document, { resultTypes: ["violations"], ...(runOnly && { runOnly }) });
+    return violations.map((one) => `${one.id}: ${one.help}: ${one.nodes.map((node) => node.target).join(" ")}`);
+  }, runOnly);
 }
+
+/** The dark changes nothing but colours. */
+const COLOURS = ["color-contrast", "link-in-text-block"];
 
 /** Looks at a page in the light, in the dark and on a telephone. */
 async function inspect(page, name) {
   for (const [colorScheme, width] of [["light", 1280], ["dark", 1280], ["light", 390]]) {
     await page.emulateMedia({ colorScheme });
     await page.setViewportSize({ width, height: 800 });
-    const found = await findings(page);
+    const found = await findings(page, colorScheme === "dark" ? COLOURS : undefined);
     check(found.length === 0, `${name}, ${colorScheme}, ${width} points wide:\n${found.join("\n")}`);
     const isTooWide = await page.evaluate(() => document.documentElement.scrollWidth > document.documentElement.clientWidth);
     check(!isTooWide, `${name} is wider than ${width} points`);
@@ -56,6 +61,93 @@ async function follow(page, link, title = link) {
   await page.getByRole("heading", { level: 1 }).filter({ hasText: title }).waitFor();
   await page.getByText("Loading…").first().waitFor({ state: "detached", timeout: LONG });
   await inspect(page, title);
+}
+
+const tab = (page, name) => page.getByRole("tab", { name }).click();
+const curve = (page, name) => page.getByRole("img", { name }).first().waitFor({ timeout: LONG });
+const cell = (page, list, text) => page.getByRole("region", { name: list, exact: true }).getByRole("cell", { name: text }).first().waitFor({ timeout: LONG });
+
+/** Goes to a link or a button with the tab key, and presses the enter key there. */
+async function key(page, role, name) {
+  const target = await page.getByRole(role, { name, exact: true }).last().elementHandle();
+  for (let presses = 0; !(await target.evaluate((own) => own === document.activeElement)); presses += 1) {
+    check(presses < 60, `the tab key doesn't reach ${name}`);
+    await page.keyboard.press("Tab");
+  }
+  check(await target.evaluate((own) => getComputedStyle(own).outlineStyle !== "none"), `nobody sees that ${name} has the focus`);
+  await page.keyboard.press("Enter");
+}
+
+/** Notes all that the page is told from now on. */
+function overhear(page) {
+  const heard = [];
+  page.on("response", (answer) => answer.url().includes("/api/") && answer.text().then((text) => heard.push(text), () => {}));
+  page.on("websocket", (socket) => socket.on("framereceived", ({ payload }) => heard.push(String(payload))));
+  return heard;
+}
+
+/** Each of the two tasks of `talker` has begun with an error, which 3000 lines have buried. Now it counts the seconds. */
+async function logs(page) {
+  const lines = page.locator(".log > div");
+  const grows = async () => {
+    const ticks = (await lines.filter({ hasText: "tick" }).allTextContents()).map((line) => Number(line.split(" ").pop()));
+    await lines.filter({ hasText: new RegExp(`tick ${Math.max(0, ...ticks) + 2}$`) }).first().waitFor({ timeout: LONG });
+  };
+  await tab(page, "Log");
+  await lines.filter({ hasText: "tick" }).first().waitFor({ timeout: LONG });
+  await grows();
+  check((await lines.filter({ hasText: "needle" }).count()) === 0, "the first lines are loaded anyway");
+  await page.getByLabel("Search the log").fill("NEEDLE");
+  await see(page, /Found 2 of 6\d{3} lines/);
+  const found = (await lines.allTextContents()).map((line) => line.split("ERROR ").pop()).sort();
+  check(found.join() === "needle of 1,needle of 2", `the search finds ${found}`);
+  await page.getByLabel("Levels").selectOption("Errors");
+  await page.getByLabel("Search the log").fill("");
+  // With the line of the stack below each.
+  await see(page, /Found 4 of 6\d{3} lines/);
+  check((await lines.count()) === 4, "other lines than errors are shown");
+  await page.getByLabel("Search the log").fill("tick");
+  await see(page, "Found 0 of");
+  await page.getByLabel("Levels").selectOption("All lines");
+  await see(page, /Found [1-9]\d* of/);
+  await grows();
+  const all = await lines.allTextContents();
+  check(new Set(all).size === all.length && all.every((line) => line.includes("tick")), `a search that goes on shows ${all}`);
+}
+
+/** Tasks that wait, that run, and that have replaced another. */
+async function tasks(page) {
+  const first = async (service) => {
+    await open(page, "Services");
+    await page.getByRole("link", { name: service }).click();
+    await page.getByRole("region", { name: "tasks", exact: true }).getByRole("link", { name: "1", exact: true }).first().click();
+    await page.getByRole("heading", { level: 1, name: `${service}.1` }).waitFor();
+  };
+  await first("nowhere");
+  for (const text of ["pending", "no suitable node"]) await cell(page, "tasks", text);
+  await tab(page, "Log");
+  await see(page, "It has no container.");
+  await first("shop_web");
+  await cell(page, "tasks", "shutdown");
+  await inspect(page, "task");
+  if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/task.png` });
+  await tab(page, "Specification");
+  await see(page, "ContainerSpec.Env[COLOUR]");
+  await first("talker");
+  await tab(page, "Events");
+  await cell(page, "events", "container start");
+  await tab(page, "Log");
+  await see(page, /tick \d+$/);
+  await tab(page, "Usage");
+  await curve(page, /^Processes: [1-9]/);
+  await page.getByRole("main").getByRole("link", { name: /^[0-9a-f]{12}$/ }).click();
+  await page.getByRole("heading", { level: 1, name: /^talker/ }).filter({ hasNotText: /^talker\.1$/ }).waitFor();
+  await tab(page, "Usage");
+  await curve(page, /^Size of volumes: [\d.]+ MB/);
+  await page.getByRole("main").getByRole("link", { name: "notes" }).click();
+  await page.getByRole("heading", { level: 1, name: "notes" }).waitFor();
+  await page.getByLabel("Time").selectOption("Last day");
+  await curve(page, /^Size of volumes: [\d.]+ [kM]B/);
 }
 
 const CASES = {
@@ -77,7 +169,13 @@ const CASES = {
     await page.getByRole("link", { name: "shop_web" }).click();
     for (const tab of ["Log", "Usage", "Specification", "Tasks"]) {
       await page.getByRole("tab", { name: tab }).click();
-      if (tab === "Usage") await see(page, "Processor");
+      if (tab === "Usage") {
+        for (const span of ["Last day", "Last hour"]) {
+          await page.getByLabel("Time").selectOption(span);
+          // The worker calls it each second.
+          for (const name of [/^Processor: \d/, /^Memory: [1-9]/, /^Network: [1-9]/, /^Disk: \d/, /^Processes: [1-9]/]) await curve(page, name);
+        }
+      }
       // Curves need some time to be worth a picture.
       if (tab === "Usage" && shots) await page.waitForTimeout(90_000);
       if (tab === "Specification") {
@@ -92,6 +190,10 @@ const CASES = {
 
   /** From each thing to the next by the links between them. */
   async things(page) {
+    const heard = overhear(page);
+    // The socket of the live picture was opened before anybody listened.
+    await page.getByRole("navigation").waitFor();
+    await page.reload();
     await open(page, "Applications");
     await follow(page, "shop");
     for (const tab of ["Log", "Usage", "Releases"]) {
@@ -120,9 +222,10 @@ const CASES = {
     await follow(page, /^shop-web/);
     await follow(page, /^shop_default/, "shop_default");
     await see(page, /^10\.\d+\.\d+\.\d+$/);
+    await see(page, '"Driver": "overlay"');
     await follow(page, /^shop-worker/);
     await follow(page, /^shop_data/, "shop_data");
-    await see(page, "Mounted by 1 container");
+    for (const text of ["Mounted by 1 container", '"Name": "shop_data"']) await see(page, text);
 
     // Of a service outside applications, the managers keep the whole specification from before.
     await open(page, "Services");
@@ -131,6 +234,22 @@ const CASES = {
     for (const text of ["Labels.team", "Mode.Replicated.Replicas"]) await see(page, text);
     await page.getByLabel("to").selectOption("before the last change");
     check((await page.locator("pre.document").innerText()).includes('"Replicas": 1'), "the former specification has no mode");
+    await press(page, "Roll back");
+    await see(page, "gantry service rollback alone");
+    await page.getByRole("dialog").getByRole("button", { name: "Roll back" }).click();
+    await see(page, "1 of 1 run");
+    await tab(page, "Events");
+    await cell(page, "events", "replicas 2 → 1");
+
+    await open(page, "Services");
+    await page.getByRole("link", { name: "talker" }).click();
+    await logs(page);
+    await tasks(page);
+    await open(page, "Nodes");
+    await page.getByRole("link", { name: "node2" }).click();
+    for (const text of ["zone=south", "Labels.zone"]) await see(page, text);
+    check((await page.locator(".changes del").innerText()) === "north", "the node's former label is not shown");
+    await inspect(page, "node");
 
     await open(page, "Services");
     await follow(page, "tidy");
@@ -153,15 +272,32 @@ const CASES = {
     await open(page, "Images");
     const registries = page.getByRole("region", { name: "registries" }).getByRole("row");
     await follow(page, registries.filter({ hasText: "node1" }).getByRole("link"), "127.0.0.1:5000");
-    await see(page, "team/sample");
+    for (const text of ["repository push", "team/sample:1"]) await cell(page, "events", text);
     await press(page, "Clean up");
+    await see(page, /^gantry registry gc --data \/\S+\/registry +# on node1$/);
     await page.getByRole("dialog").getByRole("button", { name: /^Free/ }).click();
-    await see(page, /Clean the registry .*: done/);
+    await see(page, "are freed in the registry");
+    await open(page, "Images");
+    const waste = page.getByRole("row").filter({ hasText: "1 unused volume without a name" });
+    await waste.getByRole("button").click();
+    await see(page, "gantry volume prune");
+    const free = page.getByRole("dialog").getByRole("button", { name: /^Free [\d.]+ MB$/ });
+    const promised = (await free.innerText()).replace("Free ", "");
+    await free.click();
+    await see(page, `${promised} are freed on node1`);
+    await waste.waitFor({ state: "detached" });
 
     await open(page, "Overview");
     await see(page, "Container broken ends again and again");
+    await page.getByRole("img", { name: /broken path/ }).waitFor({ timeout: LONG });
+    await see(page, /node[23].*node[23].*4789/);
+    check((await page.locator(".paths line.broken").count()) === 1, "the map doesn't show one broken path");
     await inspect(page, "alerts");
     await follow(page, "Look at broken", "broken");
+
+    const all = heard.join();
+    check(all.includes('"Name":"door"') && all.includes('"Tasks":'), "the answers were not overheard");
+    for (const form of ["open sesame", btoa("open sesame")]) check(!all.includes(form), "the browser was told a secret");
   },
 
   async work(page) {
@@ -184,6 +320,7 @@ const CASES = {
       await page.getByRole("tab", { name: "Terminal" }).click();
       await page.locator(".terminal .xterm-helper-textarea").waitFor();
       await see(page, /[#$] $/);
+      await see(page, new RegExp(`^gantry --node ${node} exec -it shop-web\\S+ sh$`));
       await page.keyboard.type("echo one$((40 + 2))\n");
       await see(page, "one42");
       // From the terminal to the log, and from there to the service.
@@ -203,6 +340,7 @@ const CASES = {
     await page.getByLabel("File").fill("services:\n  web:\n    image: sample:1\n");
     await press(page, "Show what will change");
     await see(page, "create service web");
+    await inspect(page, "Deploy");
     await press(page, "Deploy");
     await see(page, "web: running");
     await open(page, "Services");
@@ -248,15 +386,31 @@ const CASES = {
     await page.getByRole("link", { name: "wiki" }).waitFor({ state: "detached" });
   },
 
+  /** By the keyboard alone. */
   async drain(page) {
-    await open(page, "Nodes");
-    await page.getByRole("link", { name: "node2" }).click();
-    await press(page, "Drain");
-    await page.getByRole("dialog").getByRole("button", { name: "Drain" }).click();
+    const title = (name) => page.getByRole("heading", { level: 1, name }).waitFor();
+    const confirm = async (name) => {
+      await key(page, "button", name);
+      await page.getByRole("dialog").waitFor();
+      await key(page, "button", name);
+    };
+    await title("Overview");
+    await key(page, "link", "Nodes");
+    await title("Nodes");
+    await key(page, "link", "node2");
+    await title("node2");
+    await confirm("Drain");
     await see(page, "No service has a task here.");
-    await press(page, "Activate");
-    await page.getByRole("dialog").getByRole("button", { name: "Activate" }).click();
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+    await confirm("Activate");
     await page.getByRole("button", { name: "Drain" }).waitFor();
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+    await key(page, "link", "Services");
+    await title("Services");
+    await key(page, "link", "shop_web");
+    await key(page, "tab", "Tasks");
+    await page.keyboard.press("ArrowLeft");
+    await page.getByRole("heading", { name: "Specification now" }).waitFor();
   },
 
   async hostile(page) {
@@ -271,12 +425,24 @@ const CASES = {
     check(!(await page.evaluate(() => "hacked" in window)), "a script of a container ran in the page");
   },
 
+  /** One page comes by `gantry panel`, the other one from the address of the same manager. */
   async loss(page) {
     await page.getByText("3 of 3").first().waitFor();
+    const far = await page.context().newPage();
+    await far.goto(`${process.env.FAR}#/nodes`);
+    await far.getByLabel("User").fill("admin");
+    await far.getByLabel("Password").fill("correct horse");
+    await press(far, "Log in");
+    await see(far, "3 nodes");
     console.log("ready");
     // The suite kills the daemon that serves the page.
+    const [next] = await Promise.all([far.waitForEvent("popup", { timeout: LONG }), press(far, "Go on at node3")]);
+    await next.getByRole("heading", { level: 1, name: "Nodes" }).waitFor();
+    await next.getByRole("navigation").getByText("node3").waitFor();
+    if (process.env.SCREENSHOTS) await far.screenshot({ path: `${process.env.SCREENSHOTS}/silence.png` });
+    await Promise.all([far.close(), next.close()]);
     await see(page, /^2 of 3$/);
-    await see(page, "Node node1 does not answer");
+    for (const text of ["Node node1 does not answer", "The other managers do not reach node1"]) await see(page, text);
     await open(page, "Services");
   },
 
@@ -285,6 +451,7 @@ const CASES = {
     await page.getByLabel("Password").fill("wrong");
     await press(page, "Log in");
     await see(page, "wrong user or password");
+    await inspect(page, "log-in");
     await page.getByLabel("Password").fill("correct horse");
     await press(page, "Log in");
     await page.getByRole("heading", { name: "Overview" }).waitFor();

@@ -1,15 +1,15 @@
 // Containers of all nodes: the list, and each with its log, a terminal and curves.
 
 import { act, get, type Json } from "../api";
-import { Curves, ofContainer } from "../chart";
-import { ApplicationLink, applicationOf, client, fromNodes, ImageLink, NodeLink } from "../everywhere";
+import { Curves, ofContainer, ofVolume } from "../chart";
+import { ApplicationLink, applicationOf, client, fromNodes, ImageLink, NodeLink, TaskLink } from "../everywhere";
 import { lazy } from "../lazy";
 import { lost, reachable } from "../live";
 import { Logs } from "../logs";
 import { to } from "../route";
 import { Document } from "../specification";
-import { ask, Card, Facts, List, Page, State, Tabs, chosenTab, Trouble, usePolled, type Row } from "../ui";
-import { ago, bytes, container as short, many } from "../words";
+import { ask, Card, Command, Facts, List, Page, State, Tabs, chosenTab, Trouble, usePolled, type Row } from "../ui";
+import { ago, bytes, container as short, many, quoted } from "../words";
 import { Happened, isAbout } from "./events";
 
 const Terminal = lazy(() => import("../terminal"));
@@ -85,6 +85,8 @@ export function ContainerPage({ way, id }: { way: string; id: string }) {
   if (!container) return <Page title="Container"><Trouble text={error} /></Page>;
   const { State: state, Config: config } = container;
   const service = config.Labels?.["com.docker.swarm.service.id"];
+  const task = config.Labels?.["com.docker.swarm.task.id"];
+  const volumes: Json[] = container.Mounts.filter((mount: Json) => mount.Type === "volume");
   const application = applicationOf(config.Labels);
   return (
     <Page kind="Container" title={container.Name.slice(1)} actions={actions(way, container, again)}>
@@ -96,15 +98,16 @@ export function ContainerPage({ way, id }: { way: string; id: string }) {
         ["Node", <NodeLink id={way} />],
         ["Application", application && <ApplicationLink name={application} />],
         ["Service", service && <a href={to("services", service)}>{config.Labels["com.docker.swarm.service.name"] ?? service}</a>],
+        ["Task", service && task && <TaskLink id={task} />],
         ["Networks", <Networks way={way} container={container} />],
         ["Volumes", <Volumes way={way} container={container} />],
         ["Last health check", state.Health?.Log?.at(-1)?.Output?.trim().slice(0, 300)],
       ]} />
       <Tabs names={TABS} page={page} />
       {tab === "Log" && <Logs of={[{ way, path: `/containers/${id}/logs` }]} />}
-      {tab === "Terminal" && (state.Running ? <Terminal way={way} container={id} /> : <p>It doesn't run.</p>)}
+      {tab === "Terminal" && (state.Running ? <><Terminal way={way} container={id} /><Command text={`${client(way)} exec -it ${quoted(container.Name.slice(1))} sh`} /></> : <p>It doesn't run.</p>)}
       {tab === "Usage" && <Disk way={way} id={id} />}
-      {tab === "Usage" && <Curves of={[ofContainer(way, id, container.Name.slice(1))]} />}
+      {tab === "Usage" && <Curves of={[ofContainer(way, id, container.Name.slice(1)), ...volumes.map((mount) => ofVolume(way, mount.Name, mount.Destination))]} />}
       {tab === "Events" && <Happened on={way} is={(event) => isAbout(container.Id, event)} />}
       {tab === "Details" && <Card title="Details"><Document value={container} /></Card>}
     </Page>

@@ -5,7 +5,7 @@ import { fromNodes, NodeLink, type Place } from "../everywhere";
 import { reachable } from "../live";
 import { to } from "../route";
 import { Card, List, Page, Trouble, usePolled } from "../ui";
-import { ago, container } from "../words";
+import { ago, bytes, container } from "../words";
 
 /** The page of what an event is about, if that still exists. */
 function About({ place, event }: { place: Place; event: Json }) {
@@ -13,7 +13,7 @@ function About({ place, event }: { place: Place; event: Json }) {
   const name = more?.name || id.slice(0, 12);
   const pages: Record<string, string[]> = {
     container: ["containers", place.way, id], network: ["networks", place.way, id], volume: ["volumes", place.way, id], image: ["images", place.way, id],
-    service: ["services", id], node: ["nodes", id], secret: ["secrets", id], config: ["configs", id],
+    service: ["services", id], node: ["nodes", id], secret: ["secrets", id], config: ["configs", id], repository: ["registry", place.way],
   };
   const page = pages[event.Type];
   return page && name && !/destroy|remove|delete|untag/.test(event.Action) ? <a href={to(...page)} title={name}>{container(name)}</a> : <span title={name}>{container(name)}</span>;
@@ -27,6 +27,7 @@ function details({ Action: action, Actor: { Attributes: more = {} } }: Json): st
   });
   if (action === "die" && more.exitCode) changes.push(`exit code ${more.exitCode}`);
   if (action === "kill" && more.signal) changes.push(`signal ${more.signal}`);
+  if (action === "prune" && more.reclaimed) changes.push(`${bytes(Number(more.reclaimed))} freed`);
   return changes.join(", ");
 }
 

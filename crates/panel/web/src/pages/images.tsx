@@ -1,9 +1,10 @@
 // Images: the list with what can be cleaned up, and each with its names, history and users.
 
-import { ask as request, at, filters, get, type Json } from "../api";
+import { act, filters, get, type Json } from "../api";
 import { client, ContainerLink, fromNodes, NodeLink, Remove, useEverywhere, type Place } from "../everywhere";
 import { lost, reachable } from "../live";
 import { to } from "../route";
+import { Fixed } from "../specification";
 import { ask, Card, Facts, List, Page, State, Trouble, usePolled } from "../ui";
 import { ago, bytes, image, many } from "../words";
 import { Happened, isAbout } from "./events";
@@ -48,10 +49,13 @@ function waste(usage: Json): Waste[] {
   const sum = (all: Json[], size: (one: Json) => number) => ({ number: all.length, size: all.reduce((sum, one) => sum + size(one), 0) });
   const stopped = (usage.Containers ?? []).filter((one: Json) => !["running", "paused", "restarting"].includes(one.State));
   const images = (usage.Images ?? []).filter((one: Json) => one.Containers === 0);
+  // One with a name may wait for its next container.
+  const volumes = (usage.Volumes ?? []).filter((one: Json) => one.UsageData?.RefCount === 0 && "com.docker.volume.anonymous" in (one.Labels ?? {}));
   const cache = (usage.BuildCache ?? []).filter((one: Json) => !one.InUse);
   return [
     { name: "stopped container", path: "/containers/prune", command: "container prune", ...sum(stopped, (one) => one.SizeRw ?? 0) },
     { name: "unused image", path: `/images/prune?${filters({ dangling: ["false"] })}`, command: "image prune --all", ...sum(images, (one) => one.Size - Math.max(0, one.SharedSize)) },
+    { name: "unused volume without a name", more: "unused volumes without a name", path: "/volumes/prune", command: "volume prune", ...sum(volumes, (one) => one.UsageData.Size) },
     { name: "part of the build cache", more: "parts of the build cache", path: "/build/prune?all=1", command: "builder prune --all", ...sum(cache, (one) => (one.Shared ? 0 : one.Size)) },
   ];
 }
@@ -70,8 +74,9 @@ function CleanUp() {
               title: `Remove ${more} of ${place.name}`, verb: `Free ${bytes(size)}`, isDangerous: true,
               command: () => `${client(place.way)} ${command}`,
               run: async () => {
-                await request(at(place.way, path), { method: "POST" });
+                const done = await act(place.way, path);
                 again();
+                return `${bytes(done.SpaceReclaimed ?? 0)} are freed on ${place.name}`;
               },
             })}>Clean up</button>],
         }))} />
@@ -127,6 +132,7 @@ export function ImagePage({ way, name }: { way: string; name: string }) {
             cells: [<code>{step.CreatedBy || step.Comment || "not told"}</code>, step.Size ? bytes(step.Size) : "", ago(step.Created)],
           }))} />
       </Card>
+      <Fixed spec={one.Config} />
       <Happened on={way} is={(event) => event.Type === "image" && (isAbout(one.Id, event) || (one.RepoTags ?? []).includes(event.Actor.Attributes?.name))} />
     </Page>
   );

@@ -4,7 +4,7 @@ import { get, type Json } from "../api";
 import { ContainerLink, fromNodes, NodeLink, Remove, useEverywhere, type Place } from "../everywhere";
 import { lost, reachable, services } from "../live";
 import { to } from "../route";
-import { settings } from "../specification";
+import { Fixed, settings } from "../specification";
 import { Card, Facts, List, Page, Trouble, usePolled } from "../ui";
 import { ago, many } from "../words";
 import { Happened, isAbout } from "./events";
@@ -93,6 +93,7 @@ export function NetworkPage({ way, id }: { way: string; id: string }) {
               plain(member.IPv4Address), plain(member.IPv6Address), <NodeLink id={place.way} />],
           }))} />
       </Card>
+      <Fixed spec={{ ...network, Containers: undefined, Peers: undefined }} />
       <Happened on={wide(network) ? undefined : way} is={(event) => isAbout(network.Id, event)} />
     </Page>
   );

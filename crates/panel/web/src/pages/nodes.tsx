@@ -1,11 +1,13 @@
 // Nodes: the list, and each with its tasks and curves.
 
-import { act, get } from "../api";
+import { act, get, type Json } from "../api";
 import { Curves, ofNode } from "../chart";
+import { TaskLink } from "../everywhere";
 import { Load, useLoads } from "../load";
 import { nodes, services, stateOf, tasksByNode, wayTo, type Node } from "../live";
 import { to } from "../route";
-import { ask, Card, Facts, List, Page, State } from "../ui";
+import { hide, Versions } from "../specification";
+import { ask, Card, Facts, List, Page, State, Trouble, usePolled } from "../ui";
 import { ago, bytes, many } from "../words";
 import { Happened, isAbout } from "./events";
 import { NodeState } from "./overview";
@@ -70,8 +72,11 @@ function actions(node: Node) {
   );
 }
 
+const labels = (all: Json) => Object.entries(hide(all ?? {})).map(([key, value]) => (value ? `${key}=${value}` : key)).join(", ");
+
 export function NodePage({ id }: { id: string }) {
   const node = nodes.value.get(id);
+  const [whole, error] = usePolled<Json>((signal) => get("here", `/nodes/${encodeURIComponent(id)}`, signal), 5_000, id, node?.Availability, node?.Role);
   if (!node) return <Page title="Node"><p>There is no such node any more.</p></Page>;
   const tasks = (tasksByNode.value.get(id) ?? []).filter((task) => task.ServiceID);
   const manager = node.Role === "manager" && `manager${node.Leader ? ", leader" : ""}${node.Reachability === "unreachable" ? ", not reached by the others" : ""}`;
@@ -82,21 +87,28 @@ export function NodePage({ id }: { id: string }) {
         ["Role", manager || "worker"],
         ["Address", node.Addr],
         ["Size", `${many(node.NanoCPUs / 1e9, "processor")}, ${bytes(node.MemoryBytes)}`],
+        ["Labels", labels(whole?.Spec.Labels)],
+        ["Labels of its daemon", labels(whole?.Description.Engine.Labels)],
       ]} />
+      <Trouble text={error} />
       {node.State !== "ready" && <p class="banner">The node doesn't answer. This is what was known last.</p>}
       <Card title={many(tasks.length, "task")}>
-        <List label="tasks" none="No service has a task here." head={["Service", "State", "Since", "Container", "Reason"]}
+        <List label="tasks" none="No service has a task here." head={["Service", "Task", "State", "Since", "Container", "Reason"]}
           rows={tasks.map((task) => {
             const service = services.value.get(task.ServiceID ?? "");
             return {
               key: task.ID,
               text: `${service?.Name} ${task.State}`,
-              cells: [<a href={to("services", task.ServiceID ?? "")}>{service?.Name}{task.Slot ? `.${task.Slot}` : ""}</a>, <State state={stateOf(task)} />, ago(task.Since),
+              cells: [<a href={to("services", task.ServiceID ?? "")}>{service?.Name}</a>, <TaskLink id={task.ID} name={task.Slot ? String(task.Slot) : undefined} />, <State state={stateOf(task)} />, ago(task.Since),
                 task.ContainerID && <a href={to("containers", wayTo(id), task.ContainerID)}>{task.ContainerID.slice(0, 12)}</a>, task.Error ?? ""],
             };
           })} />
       </Card>
       {node.State === "ready" && <Curves of={[ofNode(wayTo(id), node.Name)]} />}
+      {whole && <Versions all={[
+        { key: "now", name: "now", spec: whole.Spec },
+        ...(whole.GantryPreviousSpec ? [{ key: "before", name: "before the last change", spec: whole.GantryPreviousSpec }] : []),
+      ]} />}
       <Happened on={wayTo(id)} is={(event) => event.scope !== "swarm" || isAbout(id, event)} />
     </Page>
   );

@@ -1,10 +1,12 @@
 // The registries that nodes have themselves: what they hold, and what cleaning frees.
 
 import { act, get, type Json } from "../api";
-import { client, NodeLink, useEverywhere } from "../everywhere";
+import { NodeLink, useEverywhere } from "../everywhere";
+import { here, nodeName } from "../live";
 import { to } from "../route";
 import { ask, Card, Facts, List, Page, Trouble, usePolled } from "../ui";
-import { bytes, many } from "../words";
+import { bytes, many, quoted } from "../words";
+import { Happened } from "./events";
 
 const PATH = "/gantry/registry";
 
@@ -29,10 +31,11 @@ export function RegistryPage({ way }: { way: string }) {
   const clean = (
     <button type="button" onClick={() => ask({
       title: `Clean the registry ${one.Address}`, verb: `Free ${bytes(one.Waste.Size)}`, text: "What no image refers to is removed. This happens each hour by itself, too.",
-      command: () => `${client(way)} registry gc --data DATA/registry`,
+      command: () => `gantry registry gc --data ${quoted(one.Folder)}  # on ${way === "here" ? here.value?.Name : nodeName(way)}`,
       run: async () => {
-        await act(way, `${PATH}/prune`);
+        const done = await act(way, `${PATH}/prune`);
         again();
+        return `${bytes(done.SpaceReclaimed)} are freed in the registry`;
       },
     })}>Clean up</button>
   );
@@ -42,6 +45,7 @@ export function RegistryPage({ way }: { way: string }) {
       <Facts facts={[
         ["Node", <NodeLink id={way} />],
         ["Size", bytes(one.Size)],
+        ["Folder", one.Folder],
         ["Blobs", String(one.Blobs)],
         ["Cleaning frees", `${bytes(one.Waste.Size)} in ${many(one.Waste.Blobs, "blob")}`],
       ]} />
@@ -49,6 +53,7 @@ export function RegistryPage({ way }: { way: string }) {
         <List label="repositories" none="Nobody has pushed an image yet." head={["Name", "Tags"]}
           rows={one.Repositories.map(({ Name: name, Tags: tags }: Json) => ({ key: name, text: `${name} ${tags.join(" ")}`, cells: [name, tags.join(", ")] }))} />
       </Card>
+      <Happened on={way} is={(event) => event.Type === "repository"} />
     </Page>
   );
 }

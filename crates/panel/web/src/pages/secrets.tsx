@@ -3,7 +3,7 @@
 import { get, type Json } from "../api";
 import { ApplicationLink, applicationOf, Remove } from "../everywhere";
 import { to } from "../route";
-import { Document, settings } from "../specification";
+import { Document, Fixed, settings } from "../specification";
 import { Card, Facts, List, Page, Trouble, usePolled } from "../ui";
 import { ago, many } from "../words";
 import { Happened, isAbout } from "./events";
@@ -64,6 +64,7 @@ export function SecretPage({ kind, id }: { kind: Kind; id: string }) {
           rows={all.map(({ service, file }) => ({ key: `${service.ID} ${file}`, cells: [<a href={to("services", service.ID)}>{service.Spec.Name}</a>, file] }))} />
       </Card>
       {kind === "config" && <Card title="Content"><Document value={text(data)} /></Card>}
+      <Fixed spec={{ ...one.Spec, Data: undefined }} />
       <Happened on="here" is={(event) => isAbout(one.ID, event)} />
     </Page>
   );

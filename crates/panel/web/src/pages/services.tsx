@@ -2,7 +2,7 @@
 
 import { act, filters, get, type Json } from "../api";
 import { Curves, ofContainer, ofService } from "../chart";
-import { ApplicationLink, ImageLink, NodeLink } from "../everywhere";
+import { ApplicationLink, ImageLink, NodeLink, TaskLink } from "../everywhere";
 import { count, current, here, nodeName, nodes, services, stateOf, wayTo, type Port, type Service, type Task } from "../live";
 import { Logs } from "../logs";
 import { to } from "../route";
@@ -175,7 +175,7 @@ function Tasks({ service }: { service: Service }) {
           rows={own.map((task) => ({
             key: task.ID,
             text: `${task.Slot} ${task.State} ${nodeName(task.NodeID)} ${task.Error}`,
-            cells: [taskName(task), <State state={stateOf(task)} />, <NodeLink id={task.NodeID} />, ago(task.Since), container(wayTo(task.NodeID), task.ContainerID), task.Error ?? ""],
+            cells: [<TaskLink id={task.ID} name={taskName(task)} />, <State state={stateOf(task)} />, <NodeLink id={task.NodeID} />, ago(task.Since), container(wayTo(task.NodeID), task.ContainerID), task.Error ?? ""],
           }))} />
       </Card>
       {past.length > 0 && (
@@ -184,7 +184,7 @@ function Tasks({ service }: { service: Service }) {
             rows={past.map((task) => ({
               key: task.ID,
               text: `${task.Slot} ${task.Status.State} ${task.Status.Err}`,
-              cells: [String(task.Slot ?? nodeName(task.NodeID)), <State state={task.Status.State} />, <NodeLink id={task.NodeID} />, ago(task.Status.Timestamp),
+              cells: [<TaskLink id={task.ID} name={String(task.Slot ?? nodeName(task.NodeID))} />, <State state={task.Status.State} />, <NodeLink id={task.NodeID} />, ago(task.Status.Timestamp),
                 container(wayTo(task.NodeID), task.Status.ContainerStatus?.ContainerID), task.Status.Err ?? task.Status.Message ?? ""],
             }))} />
         </Card>

@@ -1,10 +1,11 @@
 // Volumes: the list, and each with its size and who mounts it.
 
 import { filters, get, noSystem, type Json } from "../api";
+import { Curves, ofVolume } from "../chart";
 import { ContainerLink, NodeLink, Remove, useEverywhere } from "../everywhere";
 import { lost } from "../live";
 import { to } from "../route";
-import { settings } from "../specification";
+import { Fixed, settings } from "../specification";
 import { Card, Facts, List, Page, State, Trouble, usePolled } from "../ui";
 import { ago, bytes, many } from "../words";
 import { Happened, isAbout } from "./events";
@@ -61,6 +62,8 @@ export function VolumePage({ way, name }: { way: string; name: string }) {
               mount(container)?.Destination, mount(container)?.RW === false ? "read only" : "read and write"],
           }))} />
       </Card>
+      <Curves of={[ofVolume(way, name)]} none="No figures yet: the size of a plain folder is taken while a running container mounts it." />
+      <Fixed spec={volume} />
       <Happened on={way} is={(event) => event.Type === "volume" && isAbout(name, event)} />
     </Page>
   );

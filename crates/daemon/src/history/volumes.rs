@@ -1,0 +1,46 @@
+//! The sizes of the volumes of running containers. Measuring looks at each file, so it has a pace of its own.
+
+use super::STEP;
+use crate::daemon::Daemon;
+use gantry_model::container::ContainerStatus;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, PoisonError};
+use std::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Measuring takes at most one part in so many of the time: volumes that take three seconds are measured each ten minutes.
+const SHARE: u32 = 200;
+
+/// Measures until the daemon stops. A volume that is new in use does not wait for the next round.
+pub async fn measure_volumes(daemon: Arc<Daemon>, stop: CancellationToken) {
+    let known = || daemon.history.volumes.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut due = Instant::now();
+    while stop.run_until_cancelled(tokio::time::sleep(STEP)).await.is_some() {
+        let mut names = in_use(&daemon);
+        known().retain(|name, _| names.contains(name));
+        let begun = Instant::now();
+        if begun < due {
+            names.retain(|name| !known().contains_key(name));
+        }
+        let Some(sizes) = stop.run_until_cancelled(sizes(&daemon, names)).await else { return };
+        known().extend(sizes);
+        due = due.max(begun) + begun.elapsed() * SHARE;
+    }
+}
+
+fn in_use(daemon: &Daemon) -> BTreeSet<String> {
+    let all = daemon.engine.containers.list().into_iter();
+    let mounts =
+        all.filter(|view| view.state.status == ContainerStatus::Running).flat_map(|view| view.mounts);
+    mounts.filter(|mount| mount.r#type == "volume").map(|mount| mount.name).collect()
+}
+
+async fn sizes(daemon: &Daemon, names: BTreeSet<String>) -> HashMap<String, u64> {
+    let mut sizes = HashMap::new();
+    for name in names {
+        if let Some(size) = daemon.engine.volumes.plain_size(&name).await {
+            sizes.insert(name, size);
+        }
+    }
+    sizes
+}

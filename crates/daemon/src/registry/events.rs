@@ -1,0 +1,31 @@
+//! The news of the node's own registry, as events of the type `repository`.
+
+use crate::daemon::Daemon;
+use gantry_engine::Event;
+use gantry_registry::News;
+use std::sync::Arc;
+use tokio::sync::broadcast::error::RecvError;
+use tokio_util::sync::CancellationToken;
+
+/// Publishes them until the daemon stops.
+pub(crate) async fn forward_events(daemon: Arc<Daemon>, stop: CancellationToken) {
+    let Some(mut news) = daemon.registry.as_ref().map(|registry| registry.subscribe()) else { return };
+    while let Some(next) = stop.run_until_cancelled(news.recv()).await {
+        match next {
+            Ok(news) => daemon.engine.publish(event(news)),
+            Err(RecvError::Lagged(lost)) => tracing::warn!(lost, "events of the registry are lost"),
+            Err(RecvError::Closed) => return,
+        }
+    }
+}
+
+fn event(news: News) -> Event {
+    let named = |action: &str, name: String| Event::local("repository", action, &name).with("name", name);
+    match news {
+        News::Pushed(name) => named("push", name),
+        News::Deleted(name) => named("delete", name),
+        News::Collected(bytes) => {
+            Event::local("repository", "prune", "").with("reclaimed", bytes.to_string())
+        }
+    }
+}
