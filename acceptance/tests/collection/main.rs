@@ -1,6 +1,7 @@
 //! A disk that never fills: what is collected and what stays, compressed logs, and a year of a CI server. Each case has a
 //! node with a small disk of its own.
 
+mod builds;
 mod logs;
 mod rules;
 mod year;
@@ -18,7 +19,7 @@ use std::process::ExitCode;
 const MB: usize = 1 << 20;
 
 fn main() -> ExitCode {
-    suite::run("collection", || (), &[rules::CASES, logs::CASES, year::CASES].concat())
+    suite::run("collection", || (), &[rules::CASES, logs::CASES, builds::CASES, year::CASES].concat())
 }
 
 /// A file system of a fixed size.

@@ -60,6 +60,8 @@ fn wanted_things(server: &Server) -> Vec<String> {
         (bound, "a container or a volume mounts it by its path"),
         (make("run -d", ""), "it is running"),
         (paused, "it is paused"),
+        // `sleep sleep` fails. So it is restarting, and running for moments.
+        (make("run -d", "--restart always --entrypoint sleep"), "it is r"),
         (make("create", "--restart unless-stopped"), "it has a restart policy"),
         (make("create", "--label com.docker.compose.project=shop"), "it belongs to a Compose project"),
         (make("create", "--label tier=db"), "it has the label tier=db"),

@@ -21,6 +21,7 @@ pub const CASES: &[Case<Nodes>] = &[
     ("as_docker_it_is_both_ends_of_ssh", as_docker_it_is_both_ends_of_ssh),
     ("as_docker_it_keeps_credentials_with_a_helper", as_docker_it_keeps_credentials_with_a_helper),
     ("as_docker_it_runs_compose_and_buildx", as_docker_it_runs_compose_and_buildx),
+    ("as_docker_it_passes_stacks_to_the_stock_client", as_docker_it_passes_stacks_to_the_stock_client),
 ];
 
 /// A user's home. In its path `docker` is Gantry, and `stock` is Docker's client. `$NODE` is the first node's address.
@@ -193,4 +194,17 @@ fn as_docker_it_runs_compose_and_buildx(nodes: &Nodes) {
     assert_eq!(plugins, "buildx compose");
     home.ok("rm .docker/cli-plugins");
     assert!(home.ok("docker compose --help").contains("Applications that Compose files describe"));
+}
+
+fn as_docker_it_passes_stacks_to_the_stock_client(nodes: &Nodes) {
+    let home = Home::new(nodes);
+    home.write("stack.yaml", "services: {web: {image: web, command: serve}}\n");
+    let alone = home.try_run("PATH=$HOME docker stack ls");
+    assert!(alone.code != 0 && alone.err.contains("install the package docker-cli"), "{alone:?}");
+    home.ok("ln -s stock docker.distrib");
+    assert_eq!(home.ok("docker stack config -c stack.yaml"), home.ok("stock stack config -c stack.yaml"));
+    // Both ask the same daemon.
+    let (passed, stock) =
+        (home.try_run("GANTRY_HOST=$NODE docker stack ls"), home.try_run("stock -H $NODE stack ls"));
+    assert_eq!((passed.code, passed.out, passed.err), (stock.code, stock.out, stock.err));
 }

@@ -62,6 +62,7 @@ fn installed_it_runs_a_container_at_once(machine: &Machine) {
     for (page, wanted) in [("gantry-container-run", "--publish"), ("gantry-daemon", "--data-root")] {
         assert!(machine.ok(&format!("man {page}")).contains(wanted), "{page}");
     }
+    machine.ok("cd /usr/share; test -s bash-completion/completions/gantry -a -s zsh/vendor-completions/_gantry -a -s fish/vendor_completions.d/gantry.fish");
     let refused = machine
         .try_run("echo nonsense >/etc/gantry/daemon.json; systemctl stop gantry; timeout 60 gantry ps");
     assert_eq!(refused.code, 1, "a client does not wait for a daemon that can't start: {refused:?}");

@@ -2,6 +2,7 @@
 
 use crate::machine::{Kind, Machine};
 use acceptance::wait;
+use std::io::{BufRead, BufReader};
 
 pub fn services((): &()) {
     let machine = Machine::new(Kind::Classic);
@@ -57,6 +58,27 @@ pub fn services((): &()) {
     machine.gantry_is_empty();
     machine.until("Docker runs the services again", are_up);
     assert_eq!(docker.inspect("guest")["State"]["Status"], "running");
+
+    // The daemon dies when it has founded its cluster.
+    let secret = machine.nodes.path("key");
+    std::fs::write(&secret, "hush").expect("a file");
+    let mut client =
+        gantry.spawn(&machine.line(&format!("--yes --skip once --secret key={}", secret.display())));
+    let mut lines = BufReader::new(client.stdout.take().expect("its output")).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.contains("Making the services")));
+    machine.nodes.kill_daemon(1);
+    let _ended = client.kill().and_then(|()| client.wait());
+    machine.nodes.start_daemon(1);
+    let status = machine.until("one engine has everything", || match gantry.ok("migrate --format json") {
+        status if status == "null" || status.contains("switched") => Ok(status),
+        status => Err(status),
+    });
+    machine.until("the services run", are_up);
+    if status != "null" {
+        gantry.ok("migrate --back --yes");
+    }
+    assert_eq!(machine.engine(), "docker");
+    machine.gantry_is_empty();
 
     machine.stop_docker();
     let refused = gantry.fails(&format!("migrate docker --yes --data-root {}", machine.root().display()));

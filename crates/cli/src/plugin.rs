@@ -22,6 +22,29 @@ const FOLDERS: [&str; 4] = [
 /// How long a plug-in may take to describe itself.
 const PATIENCE: Duration = Duration::from_secs(30);
 
+/// What the package gantry-docker calls Docker's own client.
+const STOCK: &str = "docker.distrib";
+/// The commands that only that client has.
+const OF_STOCK: [&str; 5] = ["stack", "search", "manifest", "trust", "checkpoint"];
+
+/// Replaces this process by Docker's own client, if only that has the command. Returns an error if that fails.
+pub fn exec_stock(word: &str, args: &[OsString], address: Option<String>) -> Option<Error> {
+    if !OF_STOCK.contains(&word) {
+        return None;
+    }
+    let mut command = Command::new(STOCK);
+    command.arg0("docker").args(args.iter().skip(1)).envs(address.map(|address| ("DOCKER_HOST", address)));
+    let error = command.exec();
+    if error.kind() != std::io::ErrorKind::NotFound {
+        return Some(Error::io(format!("run {STOCK}"))(error));
+    }
+    let other =
+        if word == "stack" { ". `gantry up` runs a Compose file on the cluster without it" } else { "" };
+    Some(Error::Stream(format!(
+        "only Docker's own client has the command {word}, and no {STOCK} is in the PATH: install the package docker-cli{other}"
+    )))
+}
+
 /// A program with the name of a plug-in.
 #[derive(Debug)]
 pub struct Plugin(PathBuf);

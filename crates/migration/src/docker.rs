@@ -57,6 +57,8 @@ pub struct Inventory {
     pub shifts_users: bool,
     /// Whether its API listens on a port.
     pub has_tcp: bool,
+    /// Whether a plug-in decides who may use its API.
+    pub has_authorization: bool,
     /// The keys of its daemon.json.
     pub settings: Vec<String>,
     /// What the user should know about the host's firewall.
@@ -151,6 +153,8 @@ pub struct Files {
     pub upper: Option<PathBuf>,
     /// Bytes to copy: that layer and the log.
     pub size: u64,
+    /// Whether only the end of the log is copied.
+    pub is_log_cut: bool,
     /// Whether the layer refers to content of lower layers (overlayfs's `redirect_dir` and `metacopy`).
     pub has_redirects: bool,
 }
@@ -218,6 +222,8 @@ pub async fn survey(request: &Request, own: &str) -> Result<Inventory> {
     let is_usual = docker.folder == usual;
     if is_usual {
         docker.has_tcp = settings.get("hosts").is_some_and(|hosts| hosts.to_string().contains("tcp://"));
+        let plugins = settings.get("authorization-plugins").and_then(|names| names.as_array());
+        docker.has_authorization = plugins.is_some_and(|names| !names.is_empty());
         docker.settings = settings.into_keys().collect();
     }
     let containerd = request.containerd_root.clone();
@@ -248,6 +254,7 @@ impl Inventory {
     ) -> Result<Self> {
         self.daemon = Daemon::find(&self.folder, socket, self.version.is_some(), is_usual)?;
         self.has_tcp |= self.daemon.has_argument("tcp://");
+        self.has_authorization |= self.daemon.has_argument("--authorization-plugin");
         self.firewall = crate::firewall::notes();
         let store = Store::open(&self.folder, &self.driver, containerd)?;
         self.images = store.images(&mut self.unreadable)?;
@@ -255,8 +262,8 @@ impl Inventory {
         for container in &mut self.containers {
             let upper = store.upper(&container.id).filter(|_| !container.is_task);
             let (size, has_redirects) = upper.as_deref().map_or((0, false), measure_layer);
-            let size = size + logs::size(&self.folder.container(&container.id));
-            container.files = Files { upper, size, has_redirects };
+            let log = logs::size(&self.folder.container(&container.id));
+            container.files = Files { upper, size: size + log, is_log_cut: log >= logs::KEPT, has_redirects };
             let signal = container.config.stop_signal.as_deref().and_then(gantry_linux::signal::parse);
             container.state.is_deaf = container.state.pid > 0
                 && gantry_linux::process::loses_signal(

@@ -62,6 +62,8 @@ pub struct Node {
     pub networks: Arc<Networks>,
     /// Services and what they need.
     pub cluster: Cluster,
+    /// Whether a plug-in decides who may use the API.
+    pub has_authorization: bool,
 }
 
 /// Tells the log, and the client as long as it listens.

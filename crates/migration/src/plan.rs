@@ -56,6 +56,7 @@ pub struct Here {
     /// The data folder's file system.
     pub device: u64,
     pub cluster: Membership,
+    pub has_authorization: bool,
 }
 
 /// Gantry's part in a cluster.
@@ -75,6 +76,7 @@ impl Here {
         let info = node.cluster.info();
         Ok(Self {
             config: node.engine.config().clone(),
+            has_authorization: node.has_authorization,
             containers: node
                 .engine
                 .containers
@@ -197,6 +199,9 @@ impl Planner<'_> {
         if docker.shifts_users {
             self.obstacle("this Docker shifts the ids of users (userns-remap or rootless), so its files would have the wrong owners");
         }
+        if docker.has_authorization && !self.here.has_authorization {
+            self.obstacle("a plug-in guards Docker's socket, which would lead to Gantry: give Gantry its own `authorization-plugins`");
+        }
         for unit in &docker.daemon.dependents {
             self.obstacle(format!(
                 "systemd would stop {unit} together with Docker, and that may remove containers. Let it require gantry.service instead"
@@ -252,7 +257,7 @@ impl Planner<'_> {
                     Err("Gantry has a volume of this name: `gantry volume rm` removes that one".to_owned())
                 }
                 Volume { driver, .. } if driver != "local" => {
-                    Err(format!("Gantry lacks its driver {driver}"))
+                    Err(format!("the plug-in {driver} keeps it, and only local volumes are taken over"))
                 }
                 Volume { options, .. } if options.is_empty() => Ok("shared, not copied".to_owned()),
                 _ => Ok("mounted with the same options".to_owned()),

@@ -11,7 +11,7 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 /// So much of a log's end is taken over. Gantry keeps as much by default.
-const KEPT: u64 = 100 << 20;
+pub const KEPT: u64 = 100 << 20;
 /// A compressed file counts as so many times its size.
 const RATIO: u64 = 10;
 /// Docker cuts messages at 16 KiB.

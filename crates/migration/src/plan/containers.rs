@@ -245,6 +245,12 @@ impl<'p> Planner<'p> {
             notes.push(format!("Gantry lacks the log driver {}, so it logs to a file", spec.log.driver));
             spec.log = Log::default();
         }
+        if container.files.is_log_cut {
+            notes.push(format!(
+                "only the last {} MiB of its log are taken over",
+                crate::docker::logs::KEPT >> 20
+            ));
+        }
         if container.files.upper.is_none() {
             notes.push(format!(
                 "what it wrote outside volumes is not taken over, because {} keeps no folder of it",

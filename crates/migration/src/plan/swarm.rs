@@ -10,6 +10,7 @@ use gantry_model::network::NetworkSpec;
 use gantry_model::node::{Node, NodeSpec};
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{Service, ServiceSpec};
+use gantry_network::drivers;
 use gantry_planner::state::State;
 
 /// Seconds from Docker's end until a task runs: the cluster is founded, and the task is placed.
@@ -101,7 +102,10 @@ impl Planner<'_> {
                     Err("Gantry can't encrypt networks yet".to_owned())
                 }
                 Some(other) => Err(format!("Gantry's network {other} has the same addresses")),
-                None => Ok(action(&spec)),
+                None if spec.driver == "overlay" || drivers::names().contains(&&*spec.driver) => {
+                    Ok(action(&spec))
+                }
+                None => Err(format!("its driver {} is a plug-in, and those are not taken over", spec.driver)),
             };
             if self.list(Kind::Network, &spec.name, None, verdict) {
                 work.networks.push(spec);

@@ -19,6 +19,7 @@ fn here() -> Here {
         room: 1 << 40,
         device: 0,
         cluster: Membership::Outside,
+        has_authorization: false,
     }
 }
 
@@ -129,6 +130,34 @@ fn ports_that_docker_keeps_private_do_not_become_public() {
         .options
         .insert(gantry_network::options::HOST_IP.to_owned(), "127.0.0.1".to_owned());
     assert!(plan(&docker).plan.obstacles[0].contains("ip=127.0.0.1"));
+}
+
+#[test]
+fn a_socket_that_a_plug_in_guards_stays_guarded() {
+    let docker = Inventory { has_authorization: true, ..docker(Vec::new()) };
+    assert!(plan(&docker).plan.obstacles[0].contains("authorization-plugins"));
+    let guarded = Here { has_authorization: true, ..here() };
+    assert!(make(&docker, &guarded, &Request::default()).plan.obstacles.is_empty());
+}
+
+#[test]
+fn what_plug_ins_keep_is_in_the_way() {
+    let mut docker = docker(Vec::new());
+    docker.volumes = vec![read(json!({"Name": "far", "Driver": "rclone"}))];
+    docker.networks.push(network("woven", "10.3.0.0/24"));
+    (docker.networks[2].spec.driver, docker.networks[2].spec.scope) =
+        ("weave".to_owned(), "swarm".to_owned());
+    let nodes = vec![read(json!({"ID": "one"}))];
+    docker.swarm = Swarm::Manager(Box::new(Cluster { node: "one".to_owned(), nodes, ..Cluster::default() }));
+    let obstacles = plan(&docker).plan.obstacles.join("\n");
+    assert!(obstacles.contains("the plug-in rclone keeps it") && obstacles.contains("woven"), "{obstacles}");
+}
+
+#[test]
+fn a_log_that_is_cut_is_told() {
+    let mut chatty = container("chatty", 0, json!({}));
+    chatty.files.is_log_cut = true;
+    assert!(plan(&docker(vec![chatty])).plan.notes.concat().contains("only the last 100 MiB of its log"));
 }
 
 #[test]
