@@ -29,15 +29,6 @@ const TWO: &str = "services:
 volumes: {data: {}}
 ";
 
-impl Bench {
-    /// The output of a command of `gantry compose` that must succeed.
-    fn done(&self, words: &[&str]) -> String {
-        let answer = self.compose(words);
-        assert_eq!(answer.code, 0, "{words:?}: {}{}", answer.err, answer.out);
-        answer.out.trim().to_owned()
-    }
-}
-
 fn step_by_step(bench: &Bench) {
     bench.write("compose.yaml", TWO);
     let running = || {
@@ -109,7 +100,8 @@ fn waits(bench: &Bench) {
     bench.up(&format!("services: {{a: {{image: sample:1, command: [sh, -c, '{program}'], restart: 'no'}}}}"));
     let file = bench.nodes.path("app").join("compose.yaml").display().to_string();
     let mut waiting = bench.gantry().spawn(&format!("compose -f {file} wait --down-project a"));
-    bench.exec("a", &["touch", "/end"]);
+    // The container may end before the command has.
+    bench.compose(&["exec", "-T", "a", "touch", "/end"]);
     let ended = answer(wait::finish(&mut waiting).unwrap_or_else(|e| panic!("wait for the client: {e}")));
     assert!(
         ended.code == 3 && ended.out.contains("exited with status code 3"),

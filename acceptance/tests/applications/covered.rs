@@ -1,10 +1,12 @@
-//! Which case shows what each key of the Compose Specification does. A key without a case fails here.
+//! Which case shows what each key of the Compose Specification does. A key fails here unless its case runs on one node
+//! and on three.
 
 use crate::Bench;
 use acceptance::suite::Case;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub const CASES: &[Case<Bench>] = &[("every key of the Compose Specification has a case", complete)];
+pub const CASES: &[Case<Bench>] =
+    &[("every key of the Compose Specification has a case on one node and on three", complete)];
 
 /// A case, the path above its keys, and the keys.
 const COVERED: &[(&str, &str, &str)] = &[
@@ -35,7 +37,7 @@ const COVERED: &[(&str, &str, &str)] = &[
         "checks, hooks and dependencies have their options",
         "services",
         "healthcheck healthcheck.disable healthcheck.interval healthcheck.retries healthcheck.start_interval \
-         healthcheck.start_period healthcheck.test healthcheck.timeout depends_on depends_on.condition depends_on.required \
+         healthcheck.start_period healthcheck.test healthcheck.timeout depends_on.required \
          depends_on.restart post_start.command post_start.environment post_start.privileged post_start.user \
          post_start.working_dir",
     ),
@@ -44,7 +46,8 @@ const COVERED: &[(&str, &str, &str)] = &[
         "services",
         "post_start pre_stop pre_stop.command pre_stop.environment pre_stop.privileged pre_stop.user pre_stop.working_dir",
     ),
-    ("a container that is sick or was stopped by hand is replaced", "services", "restart"),
+    ("a program that ends starts again as its restart policy says", "services", "restart"),
+    ("a service starts when others are healthy or done", "services", "depends_on depends_on.condition"),
     ("an image is pulled again when it is old", "services", "pull_refresh_after"),
     ("services are made, started and removed one by one", "services", "scale"),
     // Limits.
@@ -68,8 +71,7 @@ const COVERED: &[(&str, &str, &str)] = &[
     (
         "what has no effect is told with its line",
         "services",
-        "cpu_count cpu_percent credential_spec credential_spec.config credential_spec.file credential_spec.registry isolation \
-         mac_address",
+        "cpu_count cpu_percent credential_spec credential_spec.config credential_spec.file credential_spec.registry isolation",
     ),
     // What containers share and see.
     ("services use what others have", "services", "external_links links use_api_socket volumes_from"),
@@ -89,7 +91,8 @@ const COVERED: &[(&str, &str, &str)] = &[
     (
         "devices, programs and containers outside the file are used",
         "services",
-        "gpus gpus.capabilities gpus.count gpus.device_ids gpus.driver gpus.options provider provider.type provider.options",
+        "gpus gpus.capabilities gpus.count gpus.device_ids gpus.driver gpus.options provider provider.type provider.options \
+         deploy.resources.reservations.devices.count",
     ),
     ("language models come from Docker's plug-in", "services", "models models.endpoint_var models.model_var"),
     (
@@ -102,12 +105,17 @@ const COVERED: &[(&str, &str, &str)] = &[
         "ports and attachments have their options",
         "services",
         "ports ports.name ports.mode ports.host_ip ports.target ports.published ports.protocol ports.app_protocol \
-         networks.ipv6_address networks.driver_opts networks.gw_priority networks.link_local_ips networks.mac_address",
+         networks.ipv6_address networks.driver_opts networks.gw_priority",
     ),
     (
         "networks have the addresses and options that were asked for",
         "services.networks",
         "aliases interface_name ipv4_address",
+    ),
+    (
+        "a container has the MAC and link-local addresses that it asks for",
+        "services",
+        "mac_address networks.mac_address networks.link_local_ips",
     ),
     ("interfaces have the order of the networks", "services", "networks networks.priority"),
     ("a program listens at the name of its service", "services", "expose"),
@@ -128,7 +136,7 @@ const COVERED: &[(&str, &str, &str)] = &[
          secrets.labels secrets.driver secrets.driver_opts secrets.template_driver secrets.external secrets.external.name \
          configs configs.name configs.environment configs.labels configs.external configs.external.name",
     ),
-    ("what is external must be there", "volumes", "external external.name"),
+    ("an external volume must be there, and stays", "volumes", "external external.name"),
     ("secrets come from files and variables, and never into the environment", "secrets", "file"),
     ("programs, users, names and files arrive", "configs", "content template_driver"),
     ("configs and secrets may be folders, and empty", "configs", "file"),
@@ -147,11 +155,11 @@ const COVERED: &[(&str, &str, &str)] = &[
          deploy.resources.limits.cpus deploy.resources.limits.memory deploy.resources.limits.pids deploy.resources.reservations \
          deploy.resources.reservations.memory",
     ),
-    ("a container that no node can run is told soon", "services", "deploy.resources.reservations.cpus"),
+    ("processors are reserved where nodes can be chosen", "services", "deploy.resources.reservations.cpus"),
     (
         "devices are reserved by what they can do",
         "services.deploy.resources.reservations",
-        "devices devices.capabilities devices.count devices.device_ids devices.driver devices.options",
+        "devices devices.capabilities devices.device_ids devices.driver devices.options",
     ),
     (
         "generic resources that no node offers are told before anything starts",
@@ -188,12 +196,29 @@ const COVERED: &[(&str, &str, &str)] = &[
     ("changed sources are carried into the containers", "services", "develop.watch.initial_sync"),
 ];
 
+/// The text of the function that a case names, and the constants at the top of its file.
+fn source_of(case: &str) -> String {
+    let files =
+        std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/applications")).expect("the sources");
+    let function = |text: String| {
+        let name =
+            text.split_once(&format!("\"{case}\","))?.1.split(')').next()?.trim().trim_end_matches(',');
+        let body = text.split_once(&format!("\nfn {name}("))?.1.split("\nfn ").next()?;
+        Some([text.split("\nfn ").next()?, body].concat())
+    };
+    let mut texts = files.flatten().filter_map(|file| std::fs::read_to_string(file.path()).ok());
+    texts.find_map(function).unwrap_or_else(|| panic!("no function for the case {case:?}"))
+}
+
 fn complete(_: &Bench) {
-    let names: BTreeSet<&str> = crate::cases().map(|(name, _)| *name).collect();
+    let names: BTreeSet<&str> = crate::EVERYWHERE.into_iter().flatten().map(|(name, _)| *name).collect();
     let mut covered: BTreeMap<String, &str> = BTreeMap::new();
     for (case, above, keys) in COVERED {
-        assert!(names.contains(case), "there is no case {case:?}");
+        assert!(names.contains(case), "no case {case:?} runs on one node and on three");
+        let source = source_of(case);
         for key in keys.split_whitespace() {
+            let last = key.rsplit('.').next().unwrap_or(key);
+            assert!(source.contains(&format!("{last}:")), "the case {case:?} does not write {key}");
             let path = if above.is_empty() { key.to_owned() } else { format!("{above}.{key}") };
             let twice = covered.insert(path.clone(), case);
             assert_eq!(twice, None, "{path} stands twice");

@@ -17,6 +17,11 @@ pub const CASES: &[Case<Bench>] = &[
     ("devices that are mapped have a place and permissions", devices),
     ("devices are reserved by what they can do", reserved),
     ("mounts have their options", mounts),
+    ("images that are mounted come to each node", mounted_images),
+    ("services with a container on each node stop and start", global),
+    ("a container is shared that another service is yet to make", coming),
+    ("a program that ends starts again as its restart policy says", restarts),
+    ("a service of the API can do what a container can do", by_api),
     ("checks, hooks and dependencies have their options", conditions),
     ("files include others, extend them and read variables", files),
     ("volumes, secrets and configs have their names, labels and drivers", resources),
@@ -74,6 +79,11 @@ fn groups(bench: &Bench) {
     let path = bench.exec("a", &["cat", "/proc/self/cgroup"]);
     assert!(path.contains("/gantry-acceptance/"), "{path}");
     let host = host(bench, "app-a-1");
+    // Weights need a scheduler of disks that this kernel may lack. The node then drops them, as Docker does.
+    let asked = bench.nodes.docker(1).get("services/app_a").expect("the service");
+    let asked = &asked["Spec"]["TaskTemplate"]["ContainerSpec"]["GantryHostConfig"];
+    assert_eq!(asked["BlkioWeight"], 300);
+    assert_eq!(asked["BlkioWeightDevice"], json!([{"Path": "/dev/loop0", "Weight": 200}]));
     assert_eq!(host["BlkioDeviceReadIOps"], json!([{"Path": "/dev/loop0", "Rate": 100}]));
     assert_eq!(host["BlkioDeviceWriteBps"], json!([{"Path": "/dev/loop0", "Rate": 1 << 20}]));
     assert_eq!(host["BlkioDeviceWriteIOps"], json!([{"Path": "/dev/loop0", "Rate": 200}]));
@@ -225,6 +235,128 @@ volumes: {{data: {{}}}}
     assert_eq!(bench.exec("a", &["sh", "-c", script]), "kept\n1\n700\n1024\nx");
 }
 
+fn mounted_images(bench: &Bench) {
+    let far = format!("{}/mounted:1", bench.nodes.registry());
+    let build = |flags: &str, text: &str| {
+        let recipe = bench.write("data/Dockerfile", &format!("FROM sample:1\nRUN echo {text} > /version\n"));
+        bench.gantry().ok(&format!("build -q {flags} {}", recipe.parent().unwrap_or(&recipe).display()));
+    };
+    build(&format!("--push -t {far}"), "far");
+    bench.nodes.docker(1).ok(&format!("rmi {far}"));
+    let text = format!(
+        "services:
+  a:
+    image: sample:1
+    command: sleep 1000
+    volumes: [{{type: image, source: 'near:1', target: /near}}, {{type: image, source: '{far}', target: /far}}]
+    deploy: {{mode: global}}
+"
+    );
+    let missing = bench.try_up(&text, &["--pull", "never"]);
+    assert!(missing.code != 0 && missing.err.contains("is not on this node"), "{}", missing.err);
+    for version in ["one", "two"] {
+        build("-t near:1", version);
+        bench.up(&text);
+        assert_eq!(bench.exec("a", &["cat", "/near/version", "/far/version"]), format!("{version}\nfar"));
+    }
+    for docker in bench.nodes.all() {
+        docker.ok("container prune -f");
+        docker.ok("image prune -f");
+    }
+    bench.done(&["rollback", "-q"]);
+    assert_eq!(bench.exec("a", &["cat", "/near/version"]), "one", "a release keeps the image");
+}
+
+fn global(bench: &Bench) {
+    let text = "services:
+  a: {image: sample:1, deploy: {mode: global}}
+  timed: {image: sample:1, command: 'true', deploy: {mode: global}, x-gantry: {schedule: '0 3 1 1 *'}}
+  once: {image: sample:1, command: 'true', deploy: {mode: replicated-job}}
+";
+    let count = bench.nodes.all().len();
+    let is = |containers: usize, job: &str| {
+        let of_node =
+            |number| bench.nodes.docker(number).ok("ps -q --filter label=com.docker.compose.service=a");
+        assert_eq!((1..=count).map(|number| of_node(number).lines().count()).sum::<usize>(), containers);
+        wait::until(&format!("the job is {job}"), SOON, || {
+            let jobs = bench.gantry().ok("job ls");
+            wait::that(jobs.contains("app_timed") && jobs.contains("stopped") == (job == "stopped"), jobs)
+        });
+    };
+    bench.write("compose.yaml", text);
+    bench.done(&["create"]);
+    is(0, "stopped");
+    for start in [&["start"][..], &["up"], &["up", "--no-recreate"], &["restart", "a", "timed"]] {
+        bench.done(start);
+        bench.done(&["rm", "-f", "timed"]);
+        is(count, "scheduled");
+        bench.done(&["stop"]);
+        is(0, "stopped");
+    }
+}
+
+fn coming(bench: &Bench) {
+    let node =
+        format!("deploy: {{placement: {{constraints: [node.hostname == {}]}}}}", bench.nodes.hostname(1));
+    bench.up(&format!(
+        "services:
+  a: {{image: sample:1, container_name: owner, {node}}}
+  b: {{image: sample:1, {node}}}
+  c: {{image: sample:1, command: sleep 1000, network_mode: 'container:owner', pid: 'container:app-b-1', {node},
+    depends_on: {{a: {{condition: service_healthy}}, b: {{condition: service_healthy}}}}}}
+"
+    ));
+}
+
+fn restarts(bench: &Bench) {
+    let service = |name: &str, restart: &str, code: u8| {
+        let program = format!("until test -e /end; do sleep 0.05; done; exit {code}");
+        format!("  {name}: {{image: sample:1, command: [sh, -c, '{program}'], restart: '{restart}'}}\n")
+    };
+    let all = [
+        ("never", "no", 1, false),
+        ("failed", "on-failure:3", 1, true),
+        ("done", "on-failure", 0, false),
+        ("always", "always", 0, true),
+        ("unless", "unless-stopped", 0, true),
+    ];
+    let services = all.map(|(name, restart, code, _)| service(name, restart, code)).concat();
+    bench.up(&format!("services:\n{services}"));
+    let tasks =
+        |name: &str| bench.gantry().ok(&format!("service ps --format {{{{.DesiredState}}}} app_{name}"));
+    // Those that stay down end first, so the managers have decided about them when the others run again.
+    for starts_again in [false, true] {
+        for (name, ..) in all.iter().filter(|one| one.3 == starts_again) {
+            bench.compose(&["exec", "-T", name, "touch", "/end"]);
+            wait::until(&format!("{name} has ended"), SOON, || {
+                let tasks = tasks(name);
+                wait::that(tasks == if starts_again { "Running\nShutdown" } else { "Shutdown" }, tasks)
+            });
+        }
+    }
+    assert_eq!([tasks("never"), tasks("done")], ["Shutdown"; 2]);
+    let failed = bench.nodes.docker(1).get("services/app_failed").expect("the service");
+    assert_eq!(failed["Spec"]["TaskTemplate"]["RestartPolicy"]["MaxAttempts"], 3);
+}
+
+fn by_api(bench: &Bench) {
+    bench.up("services: {a: {image: sample:1}}");
+    let docker = bench.nodes.docker(1);
+    let host = json!({"Privileged": true, "ShmSize": 1 << 20, "PidMode": "host"});
+    let here = format!("node.hostname == {}", bench.nodes.hostname(1));
+    let template = json!({"ContainerSpec": {"Image": "sample:1", "GantryHostConfig": host}, "Placement": {"Constraints": [here]}});
+    docker
+        .call("POST", "services/create", &json!({"Name": "raw", "TaskTemplate": template}))
+        .expect("a service");
+    let id = wait::until("its container runs", SOON, || {
+        Some(docker.ok("ps -q --filter name=raw.1")).filter(|id| !id.is_empty()).ok_or_else(String::new)
+    });
+    let made = docker.inspect(&id)["HostConfig"].take();
+    for (key, value) in host.as_object().into_iter().flatten() {
+        assert_eq!(made[key], *value, "{key}");
+    }
+}
+
 fn conditions(bench: &Bench) {
     let text = |version: &str| {
         format!(
@@ -357,16 +489,15 @@ secrets: {s: {driver: vault, driver_opts: {a: b}, file: ./greeting}}
 }
 
 fn ports(bench: &Bench) {
-    let told = bench.up("services:
+    bench.up("services:
   a:
     image: sample:1
     ports: [{name: page, target: 80, published: '8120', host_ip: 127.0.0.1, protocol: tcp, app_protocol: http, mode: ingress}]
     networks:
-      n: {aliases: [x], ipv6_address: 'fd00:97::99', driver_opts: {a: b}, gw_priority: 1, link_local_ips: [169.254.8.8], mac_address: '02:42:ac:11:00:98'}
+      n: {aliases: [x], ipv6_address: 'fd00:97::99', driver_opts: {a: b}, gw_priority: 1}
 networks:
   n: {enable_ipv6: true, ipam: {config: [{subnet: 10.96.7.0/24}, {subnet: 'fd00:97::/64'}]}}
 ");
-    assert!(told.contains("link_local_ips") && told.contains("mac_address"), "{told}");
     let address = bench.exec("a", &["ip", "-6", "addr"]);
     assert!(address.contains("fd00:97::99"), "{address}");
     let (node, _) = bench.nodes.container_of("app_a");

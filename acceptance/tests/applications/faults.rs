@@ -2,14 +2,15 @@
 
 use crate::Bench;
 use crate::updates::site;
+use acceptance::cluster::SOON;
 use acceptance::docker::answer;
+use acceptance::programs::Programs;
 use acceptance::suite::Case;
 use acceptance::wait;
 use std::time::Duration;
 
 pub const CASES: &[Case<Bench>] = &[
     ("a wrong file changes nothing, and says where it is wrong", wrong_files),
-    ("a refusal of the managers names the line of the file", refusals),
     ("a container that ends says why, with its last words", last_words),
     ("a deployment that was interrupted goes on when it is asked again", interrupted),
     ("an application runs on when the daemon dies", daemon_dies),
@@ -17,10 +18,23 @@ pub const CASES: &[Case<Bench>] = &[
     ("a bad version fails each time, and the last release comes back", failed_again),
     ("a container that no node can run is told soon", homeless),
     ("what is external must be there", external),
+    ("an update that was interrupted is taken back when asked", taken_back),
+    ("a port goes from one service to another, and back", passed_on),
+    ("services swap the ports of their node, and one goes to the mesh", swapped_on_the_node),
+    ("a name and an address go from one service to another in two steps", handed_on),
+    ("a dry run takes an image that is yet to be built", unbuilt),
 ];
 
 /// Cases that are also run on three nodes.
-pub const EVERYWHERE: &[Case<Bench>] = &[("the second of two deployments waits or is refused", two_at_once)];
+pub const EVERYWHERE: &[Case<Bench>] = &[
+    ("the second of two deployments waits or is refused", two_at_once),
+    ("a refusal of managers or nodes names the line of the file, and changes nothing", refusals),
+    ("services swap their ports, and pass them on", swapped),
+    ("a folder that other nodes may lack is told before anything starts", lacking),
+    ("an external volume must be there, and stays", external_volume),
+    ("what one node refuses may run on another one", elsewhere),
+    ("processors are reserved where nodes can be chosen", processors),
+];
 
 fn wrong_files(bench: &Bench) {
     for (text, told) in [
@@ -43,28 +57,311 @@ fn wrong_files(bench: &Bench) {
     ] {
         let answer = bench.try_up(text, &[]);
         assert!(answer.code != 0 && answer.err.contains(told), "{text}: {}", answer.err);
+        assert!(answer.err.contains("compose.yaml:"), "{text} has no line: {}", answer.err);
         let left = bench.nodes.docker(1).ok("ps -aq");
         assert_eq!(left, "", "{text} has started something");
     }
 }
 
+/// All objects of the cluster, with their specifications.
+fn objects(bench: &Bench) -> Vec<String> {
+    let docker = bench.nodes.docker(1);
+    let kinds = ["services", "secrets", "configs", "networks"];
+    let all = kinds.iter().flat_map(|kind| docker.list(kind).unwrap_or_else(|e| panic!("{kind}: {e}")));
+    let all = all.filter(|one| one["Scope"] != "local");
+    let mut all: Vec<String> = all.map(|one| format!("{} {}", one["Name"], one["Spec"])).collect();
+    all.sort();
+    all
+}
+
 fn refusals(bench: &Bench) {
-    bench.nodes.docker(1).ok("service create -d --name other --publish 8110:80 sample:1");
-    for (key, told) in [
-        ("ports: ['8110:80']", "compose.yaml:5:5: services.b.ports: port '8110' is already in use"),
-        ("mem_limit: 1m", "compose.yaml:3:3: services.b: invalid memory value"),
-    ] {
-        let answer = bench.try_up(
-            &format!("services:\n  a: {{image: sample:1}}\n  b:\n    image: sample:1\n    {key}\n"),
-            &[],
-        );
-        assert!(answer.code != 0 && answer.err.contains(told), "{key}: {}", answer.err);
+    bench.up("name: other\nservices: {web: {image: sample:1, ports: ['8110:80']}}");
+    if !bench.is_cluster() {
+        let taken = bench.try_up("services: {a: {image: sample:1, container_name: other-web-1}}", &[]);
+        assert!(taken.err.contains("services.a.container_name: the container name"), "{}", taken.err);
     }
+    // This brings the image to each node.
+    bench.up("name: each\nservices: {web: {image: sample:1, deploy: {mode: global}}}");
+    for number in 1..=bench.nodes.all().len() {
+        bench.nodes.docker(number).ok("run -d --name plain -p 8111:80 sample:1");
+    }
+    let are_refused = || {
+        let before = objects(bench);
+        for (key, told) in [
+            ("ports: ['8110:80']", "compose.yaml:6:5: services.b.ports: port '8110' is already in use"),
+            ("mem_limit: 1m", "compose.yaml:6:16: services.b.mem_limit: invalid memory value"),
+            ("networks: [n]", "compose.yaml:8:12: networks.n: "),
+            ("cap_add: [NOPE]", "compose.yaml:6:5: services.b.cap_add: unknown capability"),
+            ("runtime: nope", "services.b.runtime: unknown or invalid runtime"),
+            ("devices: ['/dev/nope:/dev/x']", "services.b.devices: error gathering device"),
+            ("stop_signal: SIGNOPE", "services.b.stop_signal: "),
+            ("working_dir: here", "services.b.working_dir: "),
+            ("sysctls: {vm.swappiness: 1}", "services.b.sysctls: "),
+            ("sysctls: {net.no.such: 1}", "services.b.sysctls: sysctl 'net.no.such' does not exist"),
+            ("sysctls: {net.core.somaxconn: many}", "services.b.sysctls: invalid value \"many\""),
+            ("sysctls: {kernel.shmmax: many}", "services.b.sysctls: invalid value \"many\""),
+            (
+                "sysctls: {net.ipv4.conf.eth0.rp_filtr: 2}",
+                "services.b.sysctls: sysctl 'net.ipv4.conf.eth0.rp_filtr' does not",
+            ),
+            ("ipc: 'container:plain'", "services.b.ipc: container:plain was not made with"),
+            ("tmpfs: ['/t:size=much']", "services.b.tmpfs: tmpfs at /t"),
+            ("network_mode: 'container:nope'", "services.b.network_mode: container:nope does not exist"),
+            ("volumes_from: ['container:nope:ro']", "services.b.volumes_from: container:nope does not exist"),
+            ("networks: [lan]", "services.b.networks: the network's parent link nope0 does not exist"),
+            ("ports: [{target: 80, published: 8111, mode: host}]", "services.b.ports: "),
+            ("deploy: {placement: {constraints: [node.hostname == no]}}", "services.b.deploy: no node meets"),
+            (
+                "networks: {fixed: {ipv4_address: 10.98.0.5}}",
+                "services.b.networks: address 10.98.0.5 is not in",
+            ),
+            (
+                "networks: {fixed: {ipv4_address: 10.97.0.1}}",
+                "services.b.networks: address 10.97.0.1 is the gateway",
+            ),
+            ("cpuset: '4000'", "services.b.cpuset: "),
+            ("logging: {driver: nope}", "services.b.logging: "),
+            ("volumes: ['data:/v']", "services.b.volumes: "),
+        ] {
+            let text = format!(
+                "services:
+  a: {{image: sample:1, secrets: [s], environment: [NEW=1]}}
+  b:
+    image: sample:1
+    depends_on: [a]
+    {key}
+secrets: {{s: {{environment: PATH}}}}
+networks: {{n: {{driver: unknown}}, fixed: {{ipam: {{config: [{{subnet: 10.97.0.0/24}}]}}}},
+  lan: {{driver: macvlan, driver_opts: {{parent: nope0}}}}}}
+volumes: {{data: {{driver: nope}}}}
+"
+            );
+            for flag in ["--dry-run", "--remove-orphans"] {
+                let answer = bench.try_up(&text, &[flag]);
+                assert!(answer.code != 0 && answer.err.contains(told), "{key} {flag}: {}", answer.err);
+            }
+            assert_eq!(objects(bench), before, "{key} has changed something");
+        }
+    };
+    are_refused();
+    bench.up("services: {a: {image: sample:1}, old: {image: sample:1}}");
+    are_refused();
+    // Only the port changes, and the containers are as before.
+    let on = |port: u16| {
+        format!(
+            "services: {{a: {{image: sample:1, ports: [{{target: 80, published: {port}, mode: host}}]}}}}"
+        )
+    };
+    bench.up(&on(8112));
+    let (before, moved) = (objects(bench), bench.try_up(&on(8111), &[]));
+    assert!(moved.err.contains("services.a.ports: "), "{}", moved.err);
+    let rival =
+        ", b: {image: sample:1, ports: [{target: 80, published: 8112, mode: host}], deploy: {mode: global}}}";
+    let both = bench.try_up(&format!("{}{rival}", on(8112).strip_suffix('}').unwrap_or_default()), &[]);
+    assert!(both.err.contains("services.b.ports: service app_a has port 8112"), "{}", both.err);
+    assert_eq!(objects(bench), before);
+}
+
+fn handed_on(bench: &Bench) {
+    let text = |names: [u8; 2], addresses: [u8; 2]| {
+        let service = |key: &str, at: usize| {
+            let (name, address) = (names[at], addresses[at]);
+            format!(
+                "  {key}: {{image: sample:1, container_name: name{name}, networks: {{n: {{ipv4_address: 10.96.0.{address}}}}}}}\n"
+            )
+        };
+        let networks = "networks: {n: {ipam: {config: [{subnet: 10.96.0.0/24}]}}}";
+        format!("services:\n{}{}{networks}", service("a", 0), service("b", 1))
+    };
+    bench.up(&text([1, 2], [101, 102]));
+    let before = objects(bench);
+    let scaled = bench.nodes.docker(1).try_run(["service", "scale", "-d", "app_a=2"]);
+    assert!(scaled.err.contains("can't have the one address 10.96.0.101"), "{}", scaled.err);
+    for (wrong, key) in
+        [(text([2, 1], [101, 102]), "a.container_name: "), (text([1, 2], [102, 101]), "a.networks: ")]
+    {
+        let answer = bench.try_up(&wrong, &[]);
+        assert!(
+            answer.err.contains(key) && answer.err.contains("change that service first"),
+            "{}",
+            answer.err
+        );
+        assert_eq!(objects(bench), before);
+    }
+    bench.up(&text([1, 3], [101, 103]));
+    bench.up(&text([2, 3], [102, 103]));
+    let service =
+        bench.nodes.docker(1).inspect("name2")["Config"]["Labels"]["com.docker.compose.service"].clone();
+    assert_eq!(service, "a");
+    // Without a fixed address, the old container ends after the new one has begun. It must not give it the old name.
+    for name in ["first", "second"] {
+        bench.up(&format!("name: renamed\nservices: {{a: {{image: sample:1, container_name: {name}}}}}"));
+    }
+    let scaled = bench.compose(&["scale", "a=2"]);
+    assert!(scaled.err.contains("can't have the one name second"), "{}", scaled.err);
+    wait::until("only the new one runs", SOON, || {
+        let names = bench
+            .nodes
+            .docker(1)
+            .ok("ps --format {{.Names}} --filter label=com.docker.compose.project=renamed");
+        wait::that(names == "second", names)
+    });
+}
+
+fn unbuilt(bench: &Bench) {
+    bench.write("Dockerfile", "FROM sample:1\n");
+    bench.write("compose.yaml", "services: {a: {build: .}}");
+    let told = bench.done(&["up", "--dry-run"]);
+    assert!(told.contains("image app-a") && told.contains("create service a"), "{told}");
+}
+
+fn passed_on(bench: &Bench) {
+    let owner = || bench.nodes.docker(1).ok("service ls --format {{.Name}}{{.Ports}}");
+    bench.up("services: {old: {image: sample:1, ports: ['8110:80']}}");
+    bench.write("compose.yaml", "services: {new: {image: sample:1, ports: ['8110:80']}}");
+    bench.done(&["up", "--remove-orphans"]);
+    assert_eq!(owner(), "app_new*:8110->80/tcp");
+    bench.done(&["rollback"]);
+    assert_eq!(owner(), "app_old*:8110->80/tcp");
+    // Neither is refused for the port that the other one takes first.
+    let ranged = "{image: sample:1, ports: ['8111-8112:80']}";
+    bench.up(&format!("services: {{a: {ranged}, b: {ranged}}}"));
+}
+
+fn swapped(bench: &Bench) {
+    let text = |a: u16, b: u16| {
+        let service = |name, port| {
+            format!("  {name}:\n    image: sample:1\n    hostname: is-{name}\n    ports: ['{port}:80']\n")
+        };
+        format!("services:\n{}{}    depends_on: [a]\n", service("a", a), service("b", b))
+    };
+    let answer_at = |a: u16, b: u16| {
+        for (port, name) in [(a, "is-a"), (b, "is-b")] {
+            let page = bench.nodes.from_outside(&format!("http://NODE1:{port}/"));
+            assert!(page.contains(name), "{port}: {page}");
+        }
+    };
+    let told = bench.up(&text(8101, 8102));
+    assert!(told.contains("app runs as release 1: created a, b") && told.contains("b answers at "), "{told}");
+    let containers = bench.done(&["ps", "-q"]);
+    for (a, b) in [(8102, 8101), (8101, 8103), (8103, 8104)] {
+        bench.write("compose.yaml", &text(a, b));
+        assert!(bench.done(&["up", "--dry-run"]).contains("update service a: EndpointSpec.Ports"));
+        let told = bench.up(&text(a, b));
+        assert!(told.contains(": updated a, b") && told.contains(&format!(":{a}\n")), "{told}");
+        answer_at(a, b);
+    }
+    bench.done(&["rollback", "2"]);
+    answer_at(8102, 8101);
+    assert_eq!(bench.done(&["ps", "-q"]), containers, "a port is no reason for another container");
+    let refusal = bench.try_up(&text(8101, 8101), &[]);
+    assert!(refusal.code != 0 && refusal.err.contains("services.b.ports: port 8101"), "{}", refusal.err);
+    answer_at(8102, 8101);
+    // Who fails and goes back has a port all the same.
+    let failed = bench.try_up(&(text(8101, 8102) + "    command: ['false']\n    expose: ['80']\n"), &[]);
+    let is_told = failed.err.contains("old one is back") && failed.err.contains("Ports have moved");
+    assert!(failed.code != 0 && is_told, "{}", failed.err);
+    answer_at(8101, 8102);
+    bench.done(&["rollback"]);
+    answer_at(8102, 8101);
+}
+
+fn swapped_on_the_node(bench: &Bench) {
+    let text = |a: &str, b: &str| {
+        let service = |name, port| {
+            format!("  {name}: {{image: sample:1, hostname: is-{name}, ports: [{{target: 80, {port}}}]}}\n")
+        };
+        format!("services:\n{}{}", service("a", a), service("b", b))
+    };
+    let [one, two] = [8105, 8106].map(|port| format!("published: {port}, mode: host"));
+    let has = |port: u16, name: &str| {
+        wait::until("the port has its service", SOON, || {
+            let page = bench.nodes.try_from_outside(&format!("http://NODE1:{port}/"))?;
+            wait::that(page.contains(name), page)
+        });
+    };
+    bench.up(&text(&one, &two));
+    bench.up(&text(&two, &one));
+    has(8105, "is-b");
+    bench.up(&text("published: 8106", &one));
+    has(8106, "is-a");
+    bench.done(&["rollback", "1"]);
+    has(8106, "is-b");
+    has(8105, "is-a");
+    bench.write("compose.yaml", "services: {c: {image: sample:1, hostname: is-c, ports: ['8105:80']}}");
+    bench.done(&["up", "--remove-orphans"]);
+    has(8105, "is-c");
+}
+
+fn lacking(bench: &Bench) {
+    let shared = bench.write("../shared/file", "there").with_file_name("");
+    let text = |mount: &str| {
+        format!("services:\n  a: {{image: sample:1, volumes: ['/etc/passwd:/p:ro', {mount}]}}\n")
+    };
+    if bench.is_cluster() {
+        for mount in ["'../shared:/d'".to_owned(), format!("'{}:/d'", shared.display())] {
+            let answer = bench.try_up(&text(&mount), &[]);
+            let told = [
+                "compose.yaml:2:",
+                "volumes[1]",
+                "shared may be missing on other nodes",
+                "node.hostname == NAME",
+            ];
+            assert!(answer.code != 0 && told.iter().all(|part| answer.err.contains(part)), "{}", answer.err);
+            assert!(!answer.err.contains("passwd"), "each node has it: {}", answer.err);
+            assert_eq!(bench.nodes.docker(1).ok("service ls -q"), "");
+        }
+        let told =
+            bench.up(&text("{type: bind, source: ../shared, target: /d, bind: {create_host_path: false}}"));
+        assert!(told.contains("each node needs"), "{told}");
+    } else {
+        let told = bench.up(&text("'../shared:/d'"));
+        assert!(!told.contains("WARNING"), "{told}");
+    }
+    assert_eq!(bench.exec("a", &["cat", "/d/file"]), "there");
+}
+
+fn taken_back(bench: &Bench) {
+    let version = |number: u32| {
+        let common = format!("image: sample:1, environment: [VERSION={number}]");
+        format!(
+            "services:
+  first: {{{common}, healthcheck: {{test: 'true', interval: 100ms}}}}
+  slow:
+    {{{common}, depends_on: {{first: {{condition: service_healthy}}}},
+     healthcheck: {{test: 'test $$VERSION = 1', interval: 100ms, start_period: 10m}}}}
+  web: {{{common}, depends_on: {{slow: {{condition: service_healthy}}}}}}
+"
+        )
+    };
+    bench.up(&version(1));
+    let file = bench.write("compose.yaml", &version(2)).display().to_string();
+    let update = Programs(vec![bench.gantry().spawn(&format!("up -f {file}"))]);
+    let docker = bench.nodes.docker(1);
+    let versions = || {
+        let ids = docker.ok("ps -q").replace('\n', " ");
+        let shown = docker.try_run(format!("inspect --format {{{{.Config.Env}}}} {ids}").split(' ')).out;
+        (shown.matches("VERSION=1").count(), shown.matches("VERSION=2").count())
+    };
+    wait::until("one service is new, and the next one is on its way", SOON, || {
+        let versions = versions();
+        wait::that(versions == (2, 2), format!("{versions:?}"))
+    });
+    drop(update);
+    bench.done(&["rollback"]);
+    for service in ["first", "slow", "web"] {
+        assert_eq!(bench.exec(service, &["sh", "-c", "echo $VERSION"]), "1", "{service}");
+    }
+    wait::until("nothing of the update is left", SOON, || {
+        let versions = versions();
+        wait::that(versions == (3, 0), format!("{versions:?}"))
+    });
 }
 
 fn last_words(bench: &Bench) {
+    // Without a port to wait for, it would count as running until the managers hear of its end.
     let text = "services:
-  a: {image: sample:1, command: [sh, -c, 'echo no configuration found; exit 4'], restart: 'no'}
+  a: {image: sample:1, command: [sh, -c, 'echo no configuration found; exit 4'], restart: 'no', expose: ['80']}
 ";
     let answer = bench.try_up(text, &[]);
     assert_eq!(answer.code, 1);
@@ -95,26 +392,35 @@ fn interrupted(bench: &Bench) {
 }
 
 fn two_at_once(bench: &Bench) {
+    // The first one is not done until this case makes the container healthy.
     let slow = "services:
   slow:
     image: sample:1
-    command: [sh, -c, 'sleep 2; touch /ready; sleep 1000']
-    healthcheck: {test: test -f /ready, interval: 100ms, retries: 100}
+    command: sleep 1000
+    healthcheck: {test: test -f /ready, interval: 100ms, start_period: 10m, start_interval: 200ms}
 ";
     let file = bench.write("compose.yaml", slow).display().to_string();
-    let mut first = bench.gantry().spawn(&format!("up -f {file}"));
-    wait::until("the first one has begun", Duration::from_secs(10), || {
-        let services = bench.nodes.docker(1).list("services")?;
-        wait::that(!services.is_empty(), "no service yet")
-    });
+    let mut clients = Programs(vec![bench.gantry().spawn(&format!("up -f {file}"))]);
+    let (node, id) =
+        wait::until("the first one has begun", SOON, || bench.nodes.try_container_of("app_slow"));
     // The other client asks another manager.
     let other = bench.nodes.cli(bench.nodes.all().len());
     let refused = other.try_run(["up", "-f", &file, "--no-wait-for-others"]);
     assert!(refused.code == 1 && refused.err.contains("somebody else is changing"), "{}", refused.err);
-    let second = other.try_run(["up", "-f", &file]);
-    assert!(second.code == 0 && second.err.contains("waiting until somebody else"), "{}", second.err);
-    let first = wait::finish(&mut first).unwrap_or_else(|e| panic!("wait for the first one: {e}"));
-    assert_eq!(answer(first).code, 0);
+    let path = bench.nodes.path("app/told");
+    let errors = std::fs::File::create(&path).unwrap_or_else(|e| panic!("make {}: {e}", path.display()));
+    let second = other.command(["up", "-f", &file]).stderr(errors).spawn();
+    clients.0.push(second.unwrap_or_else(|e| panic!("start the second one: {e}")));
+    let told = || std::fs::read_to_string(&path).unwrap_or_default();
+    wait::until("the second one waits", SOON, || {
+        let told = told();
+        wait::that(told.contains("waiting until somebody else"), told)
+    });
+    bench.nodes.docker(node).ok(&format!("exec {id} touch /ready"));
+    for client in &mut clients.0 {
+        let ended = answer(wait::finish(client).unwrap_or_else(|e| panic!("wait for a client: {e}")));
+        assert_eq!(ended.code, 0, "{}{}", ended.err, told());
+    }
 }
 
 fn daemon_dies(bench: &Bench) {
@@ -162,23 +468,94 @@ fn failed_again(bench: &Bench) {
 }
 
 fn homeless(bench: &Bench) {
-    let text = "services: {a: {image: sample:1, deploy: {placement: {constraints: [node.labels.zone==x]}}}}";
+    let text = "services: {a: {image: sample:1, deploy: {resources: {reservations: {memory: 9000g}}}}}";
     let begun = std::time::Instant::now();
     let answer = bench.try_up(text, &[]);
-    assert!(answer.code == 1 && answer.err.contains("constraints not satisfied"), "{}", answer.err);
+    assert!(
+        answer.code == 1
+            && answer.err.contains("compose.yaml:1:")
+            && answer.err.contains("insufficient resources"),
+        "{}",
+        answer.err
+    );
     assert!(begun.elapsed() < Duration::from_secs(20));
-    // Compose files ask for more processors than there are.
-    bench.up("services: {a: {image: sample:1, deploy: {resources: {reservations: {cpus: '500'}}}}}");
+}
+
+fn processors(bench: &Bench) {
+    let text = |cpus: &str| {
+        format!(
+            "services: {{a: {{image: sample:1, deploy: {{resources: {{reservations: {{cpus: '{cpus}'}}}}}}}}}}"
+        )
+    };
+    if !bench.is_cluster() {
+        // Compose files ask for more processors than there are.
+        bench.up(&text("500"));
+        return;
+    }
+    let file = bench.write("compose.yaml", &text("500")).display().to_string();
+    let waiting = Programs(vec![bench.gantry().spawn(&format!("up -f {file}"))]);
+    wait::until("no node has so many", SOON, || {
+        let tasks = format!("{:?}", bench.nodes.docker(1).list("tasks")?);
+        wait::that(tasks.contains("insufficient resources on 3 nodes"), tasks)
+    });
+    drop(waiting);
+    bench.up(&text("0.5"));
+}
+
+fn elsewhere(bench: &Bench) {
+    let text = |constraint: &str| {
+        format!(
+            "services: {{a: {{image: sample:1, volumes: ['data:/v'], deploy: {{placement: {{constraints: ['{constraint}']}}}}}}}}
+volumes: {{data: {{driver_opts: {{type: tmpfs, device: tmpfs}}}}}}"
+        )
+    };
+    let count = bench.nodes.all().len();
+    // The node that is asked, and another one.
+    for number in [1, count] {
+        let (docker, host) = (bench.nodes.docker(number), bench.nodes.hostname(number));
+        docker.ok("volume create app_data");
+        let there = bench.try_up(&text(&format!("node.hostname == {host}")), &["--dry-run"]);
+        let is_told = there.err.contains("services.a.volumes: create app_data: conflict");
+        assert!(there.code != 0 && is_told, "{}", there.err);
+        let anywhere = bench.try_up(&text("node.platform.os == linux"), &["--dry-run"]);
+        assert_eq!(anywhere.code == 0, bench.is_cluster(), "{}", anywhere.err);
+        docker.ok("volume rm app_data");
+    }
+    // The scheduler does not know where a container is. It tries each node once.
+    for number in [1, count] {
+        let docker = bench.nodes.docker(number);
+        bench.up("name: each\nservices: {web: {image: sample:1, deploy: {mode: global}}}");
+        docker.ok(&format!("run -d --name only{number} sample:1"));
+        bench.up(&format!(
+            "services: {{s{number}: {{image: sample:1, command: sleep 1000, pid: 'container:only{number}'}}}}"
+        ));
+        if count == 1 {
+            break;
+        }
+    }
+}
+
+fn external_volume(bench: &Bench) {
+    let last = bench.nodes.all().len();
+    let text = format!(
+        "services:
+  a: {{image: sample:1, volumes: ['data:/d'], deploy: {{placement: {{constraints: [node.hostname == {}]}}}}}}
+volumes: {{data: {{external: true, name: precious}}}}",
+        bench.nodes.hostname(last)
+    );
+    let answer = bench.try_up(&text, &[]);
+    assert!(answer.code != 0 && answer.err.contains("there is no volume precious"), "{}", answer.err);
+    let docker = bench.nodes.docker(last);
+    docker.ok("volume create precious");
+    bench.up(&text);
+    bench.exec("a", &["touch", "/d/kept"]);
+    bench.done(&["down", "--volumes"]);
+    let folder = docker.ok("volume inspect --format {{.Mountpoint}} precious");
+    assert!(std::path::Path::new(&folder).join("kept").exists(), "{folder}");
 }
 
 fn external(bench: &Bench) {
     let docker = bench.nodes.docker(1);
-    let text = "services: {a: {image: sample:1, volumes: ['data:/d']}}
-volumes: {data: {external: true, name: precious}}";
-    let answer = bench.try_up(text, &[]);
-    assert!(answer.code != 0 && answer.err.contains("there is no volume precious"), "{}", answer.err);
-    docker.ok("volume create precious");
-    bench.up(text);
     docker.ok("network create --subnet 10.99.7.0/24 lan");
     let overlaps = "services: {b: {image: sample:1, networks: [n]}}
 networks: {n: {ipam: {config: [{subnet: 10.99.0.0/16}]}}}";

@@ -7,7 +7,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 pub const CASES: &[Case<Bench>] = &[
-    ("a container that is sick or was stopped by hand is replaced", replaced),
     ("a job runs once for each version", jobs),
     ("a health check may call its own service and others that wait for it", mutual_checks),
     ("a failed job holds up only those that wait for it, and is tried again", failed_job),
@@ -19,8 +18,14 @@ pub const CASES: &[Case<Bench>] = &[
     ("what can't be changed is refused, and the rest is replaced", replacements),
     ("down removes what is left of an application", leftovers),
     ("containers have the names and labels of docker compose", labels),
-    ("a program listens at the name of its service", own_name),
     ("a program that has ended runs again with the next up", ended),
+];
+
+/// Cases that are also run on three nodes.
+pub const EVERYWHERE: &[Case<Bench>] = &[
+    ("a container that is sick or was stopped by hand is replaced", replaced),
+    ("a program listens at the name of its service", own_name),
+    ("a container has the MAC and link-local addresses that it asks for", link_addresses),
     ("ports and filters mean what they mean on one host", one_host),
     ("interfaces have the order of the networks", interfaces),
 ];
@@ -51,7 +56,7 @@ fn replaced(bench: &Bench) {
             && history.contains("unhealthy container");
         wait::that(is_new, history)
     });
-    bench.nodes.docker(1).ok("stop app-a-1");
+    bench.docker_of("app-a-1").ok("stop app-a-1");
     wait::until("the stopped container is replaced", SOON, || {
         let history = history(bench);
         let is_new = history.contains("running") && history.contains("stopped by somebody else");
@@ -104,6 +109,8 @@ fn failed_job(bench: &Bench) {
     let running = bench.compose(&["ps"]).out;
     assert!(running.contains("app-web-1") && running.contains("app-db-1"), "{running}");
     bench.up(&text("true"));
+    // The image of a migration often has the health check of the application.
+    bench.up(&text("true").replace("restart: 'no'", "restart: 'no', healthcheck: {test: 'false'}"));
     // A new job that fails does not bring the old one back, and a part of the application is no reason to miss the rest.
     let answer = bench.try_up(&text("false"), &["--no-deps", "job"]);
     assert!(answer.code == 1 && answer.err.contains("non-zero exit (1)"), "{}", answer.err);
@@ -270,7 +277,7 @@ fn own_name(bench: &Bench) {
   other: {{image: sample:1, command: [sleep, '1000']}}"
     ));
     assert_ne!(bench.exec("other", &["/sample-server", "get", "http://web/hostname"]), "");
-    let exposed = bench.nodes.docker(1).ok("inspect --format {{.Config.ExposedPorts}} app-web-1");
+    let exposed = bench.docker_of("app-web-1").ok("inspect --format {{.Config.ExposedPorts}} app-web-1");
     assert_eq!(exposed, "map[80/tcp:{}]");
 }
 
@@ -278,10 +285,14 @@ fn ended(bench: &Bench) {
     let text =
         "services: {db: {image: sample:1, command: [sh, -c, 'while [ ! -e /end ]; do sleep 0.1; done']}}";
     bench.up(text);
-    bench.exec("db", &["touch", "/end"]);
+    // The container may end before the command has.
+    bench.compose(&["exec", "-T", "db", "touch", "/end"]);
+    // `up` asks the managers, who hear of it later than `ps`, which asks the node.
     wait::until("it ends", SOON, || {
+        let tasks = bench.nodes.docker(1).list("tasks")?;
+        let has_ended = tasks.iter().any(|task| task["Status"]["State"] == "complete");
         let history = history(bench);
-        wait::that(!history.contains("running"), history)
+        wait::that(has_ended && !history.contains("running"), history)
     });
     bench.up(text);
     assert!(history(bench).contains("running"), "others may need it");
@@ -305,7 +316,42 @@ networks:
     let refused = bench.compose(&["exec", "-T", "c", "mkdir", "/x"]);
     assert!(refused.err.contains("not permitted"), "{}", refused.err);
     let masked = "inspect --format {{.HostConfig.MaskedPaths}}{{.HostConfig.ReadonlyPaths}} app-c-1";
-    assert_eq!(bench.nodes.docker(1).ok(masked), "[][]");
+    assert_eq!(bench.docker_of("app-c-1").ok(masked), "[][]");
+}
+
+fn link_addresses(bench: &Bench) {
+    let place =
+        format!("deploy: {{placement: {{constraints: [node.hostname == {}]}}}}", bench.nodes.hostname(1));
+    bench.nodes.docker(1).ok("network create lan");
+    let text = format!(
+        "services:
+  a: {{image: sample:1, mac_address: '02:42:ac:11:00:99', networks: [lan], {place}}}
+  b:
+    image: sample:1
+    networks:
+      default: {{link_local_ips: [169.254.8.8], mac_address: '02:42:ac:11:00:97', priority: 1}}
+      wire: {{mac_address: '02:42:ac:11:00:98'}}
+    {place}
+  c: {{image: sample:1, networks: {{default: {{link_local_ips: [169.254.8.9]}}}}, {place}}}
+networks:
+  lan: {{external: true}}
+  wire: {{driver: macvlan, driver_opts: {{parent: {}}}, ipam: {{config: [{{subnet: 10.98.8.0/24}}]}}}}
+",
+        bench.nodes.uplink(1)
+    );
+    let refused = bench.try_up(&text.replace("networks: [lan]", "networks: [lan], scale: 2"), &[]);
+    assert!(refused.err.contains("services.a.mac_address: several containers"), "{}", refused.err);
+    let told = bench.up(&text);
+    assert!(told.contains("services.b.networks.default.mac_address: in a network that spans"), "{told}");
+    assert_eq!(
+        told.contains("default.link_local_ips: only containers on the same node"),
+        bench.is_cluster(),
+        "{told}"
+    );
+    assert_eq!(bench.exec("a", &["cat", "/sys/class/net/eth0/address"]), "02:42:ac:11:00:99");
+    let links = bench.exec("b", &["ip", "link"]);
+    assert!(links.contains("02:42:ac:11:00:98") && !links.contains("02:42:ac:11:00:97"), "{links}");
+    assert_ne!(bench.exec("c", &["/sample-server", "get", "http://169.254.8.8/"]), "");
 }
 
 fn interfaces(bench: &Bench) {

@@ -40,9 +40,10 @@ fn like_a_container(bench: &Bench) {
     mem_limit: 64m
     extra_hosts: ['db:10.0.0.9']
     environment: {BRACES: '{{x}}'}
-    sysctls: {net.ipv4.ip_unprivileged_port_start: 0}
+    sysctls: {net.ipv4.ip_default_ttl: 77}
     ulimits: {nofile: {soft: 100, hard: 200}}
     labels: {mine: '{{y}}'}
+  plain: {image: sample:1, command: sleep 1000}
 ");
     let found = bench.docker_of("mine").inspect("mine");
     let host = &found["HostConfig"];
@@ -57,6 +58,14 @@ fn like_a_container(bench: &Bench) {
     );
     assert!(bench.exec("a", &["df", "/scratch"]).contains("1024"));
     assert!(bench.exec("a", &["cat", "/etc/hosts"]).contains("10.0.0.9"));
+    let script = "mkdir /m; /bin/busybox mount -t tmpfs none /m 2>/dev/null && echo mounts; \
+        cat /proc/sys/net/ipv4/ip_default_ttl; grep NoNewPrivs /proc/self/status";
+    assert_eq!(bench.exec("a", &["sh", "-c", script]), "mounts\n77\nNoNewPrivs:\t1");
+    assert_eq!(bench.exec("plain", &["sh", "-c", script]), "64\nNoNewPrivs:\t0");
+    let own = std::fs::read_link("/proc/self/ns/pid").expect("a namespace").display().to_string();
+    let processes = |service| bench.exec(service, &["/bin/busybox", "readlink", "/proc/self/ns/pid"]);
+    assert_eq!(processes("a"), own);
+    assert_ne!(processes("plain"), own);
 }
 
 fn one_address(bench: &Bench) {
@@ -107,7 +116,9 @@ fn hooks(bench: &Bench) {
     command: sleep 1000
     volumes: ['log:/log']
     post_start: [{command: [sh, -c, 'echo started >> /log/a']}]
-    pre_stop: [{command: [sh, -c, 'echo stopping >> /log/a']}]
+    pre_stop:
+      - {command: [sh, -c, 'echo stopping >> /log/a; grep CapEff /proc/self/status > /log/rights; chmod 777 /log'], privileged: true}
+      - {command: [sh, -c, 'echo $$(id -u) $$WHO > who'], user: '1000', working_dir: /log, environment: [WHO=me]}
 volumes: {log: {}}
 ";
     bench.up(text);
@@ -115,6 +126,8 @@ volumes: {log: {}}
     let restarted = bench.compose(&["restart", "-q"]);
     assert_eq!(restarted.code, 0, "{}", restarted.err);
     assert_eq!(bench.exec("a", &["cat", "/log/a"]), "started\nstopping\nstarted");
+    assert_eq!(bench.exec("a", &["cat", "/log/who"]), "1000 me");
+    assert!(bench.exec("a", &["cat", "/log/rights"]).contains("000001ff"), "all but what the machine lacks");
     let broken = text.replace("echo started >> /log/a", "echo oh no; exit 3");
     let answer = bench.try_up(&broken, &[]);
     assert!(answer.code == 1 && answer.err.contains("exit code 3: oh no"), "{}", answer.err);
@@ -276,17 +289,23 @@ fn outside(bench: &Bench) {
     gpus: all
     volumes: ['/var/run/docker.sock:/api.sock']
     deploy: {placement: {constraints: [node.role == manager]}}
+  counted: {image: sample:1, command: sleep 1000, gpus: [{count: 1, capabilities: [gpu], options: {a: b}}]}
+  named: {image: sample:1, command: sleep 1000, gpus: [{driver: cdi, device_ids: ['gantry.test/gpu=0']}]}
+  reserved: {image: sample:1, command: sleep 1000, deploy: {resources: {reservations: {devices: [{count: 1, capabilities: [gpu]}]}}}}
 ";
     let file = bench.write("compose.yaml", text).display().to_string();
     let path =
         format!("{}:{}", bench.nodes.path("app/bin").display(), std::env::var("PATH").unwrap_or_default());
     let gantry = |act: &str| {
-        let mut command = bench.gantry().command([act, "-f", &file]);
+        let mut command = bench.gantry().command(act.split(' ').chain(["-f", &file]));
         let output = wait::output(command.env("PATH", &path)).unwrap_or_else(|e| panic!("gantry {act}: {e}"));
         let answer = answer(output);
         assert_eq!(answer.code, 0, "{}", answer.err);
+        answer.out + &answer.err
     };
     gantry("up");
+    let planned = gantry("up --dry-run");
+    assert!(planned.contains("the provider of db") && planned.contains("keep   service a"), "{planned}");
     assert_eq!(
         bench.exec(
             "a",
@@ -294,11 +313,21 @@ fn outside(bench: &Bench) {
         ),
         "db://far\n1\nthere"
     );
+    for service in ["counted", "named", "reserved"] {
+        assert_eq!(bench.exec(service, &["ls", "/dev/gpu0"]), "/dev/gpu0");
+    }
+    let requests =
+        bench.docker_of("app-counted-1").inspect("app-counted-1")["HostConfig"]["DeviceRequests"].take();
+    assert_eq!(requests[0]["Options"]["a"], "b");
+    let alone = gantry("up --no-deps a");
+    assert!(alone.contains("nothing has changed"), "{alone}");
     gantry("down");
     let called = std::fs::read_to_string(program.with_extension("log")).unwrap_or_default();
     assert_eq!(
         called,
         "compose metadata
+compose --project-name app up --size=5 db
+compose metadata
 compose --project-name app up --size=5 db
 compose metadata
 compose --project-name app down --size=5 db
@@ -311,10 +340,10 @@ fn models(bench: &Bench) {
   a:
     image: sample:1
     command: sleep 1000
-    models: {big-one: {endpoint_var: AI}, small: }
+    models: {big-one: {endpoint_var: AI}, small: {model_var: WHICH}}
 models:
   big-one: {model: ai/big, context_size: 1024, runtime_flags: [--fast]}
-  small: {model: 'ai/small:1'}
+  small: {model: 'ai/small:1', name: little}
 ";
     let file = bench.write("compose.yaml", text).display().to_string();
     let up = || {
@@ -334,7 +363,7 @@ esac",
     );
     let done = up();
     assert_eq!(done.code, 0, "{}", done.err);
-    let variables = bench.exec("a", &["sh", "-c", "echo $AI $BIG_ONE_MODEL $SMALL_URL $SMALL_MODEL"]);
+    let variables = bench.exec("a", &["sh", "-c", "echo $AI $BIG_ONE_MODEL $SMALL_URL $WHICH"]);
     let endpoint = "http://10.9.9.9:12434/engines/v1/";
     assert_eq!(variables, format!("{endpoint} ai/big {endpoint} ai/small:1"));
     let called = std::fs::read_to_string(plugin.with_extension("log")).unwrap_or_default();

@@ -7,7 +7,11 @@ mod details;
 mod faults;
 mod habits;
 mod keys;
+mod languages;
 mod ports;
+#[path = "../builds/proxy.rs"]
+mod proxy;
+mod selection;
 mod sources;
 mod specification;
 mod updates;
@@ -80,6 +84,18 @@ impl Bench {
         answer.err
     }
 
+    /// Whether there are several nodes.
+    pub fn is_cluster(&self) -> bool {
+        self.nodes.all().len() > 1
+    }
+
+    /// The output of a command of `gantry compose` that must succeed.
+    pub fn done(&self, words: &[&str]) -> String {
+        let answer = self.compose(words);
+        assert_eq!(answer.code, 0, "{words:?}: {}{}", answer.err, answer.out);
+        answer.out.trim().to_owned()
+    }
+
     /// The output of a command in a container.
     pub fn exec(&self, service: &str, words: &[&str]) -> String {
         let answer = self.compose(&[&["exec", "-T", service], words].concat());
@@ -89,20 +105,26 @@ impl Bench {
 }
 
 /// Cases that are also run on three nodes.
-const EVERYWHERE: [&[Case<Bench>]; 6] =
-    [keys::CASES, specification::CASES, details::CASES, ports::CASES, commands::CASES, faults::EVERYWHERE];
-const ALONE: [&[Case<Bench>]; 5] =
-    [covered::CASES, updates::CASES, faults::CASES, habits::CASES, sources::CASES];
-
-/// All cases.
-fn cases() -> impl Iterator<Item = &'static Case<Bench>> {
-    ALONE.into_iter().chain(EVERYWHERE).flatten()
-}
+const EVERYWHERE: [&[Case<Bench>]; 10] = [
+    keys::CASES,
+    specification::CASES,
+    details::CASES,
+    ports::CASES,
+    commands::CASES,
+    selection::EVERYWHERE,
+    faults::EVERYWHERE,
+    habits::EVERYWHERE,
+    sources::EVERYWHERE,
+    updates::EVERYWHERE,
+];
+const ALONE: [&[Case<Bench>]; 6] =
+    [covered::CASES, updates::CASES, faults::CASES, habits::CASES, sources::CASES, selection::CASES];
 
 fn main() -> ExitCode {
-    let all: Vec<Case<Bench>> = cases().copied().collect();
+    let all: Vec<Case<Bench>> = ALONE.into_iter().chain(EVERYWHERE).flatten().copied().collect();
     let alone = suite::run("applications", || Bench::new(Nodes::up("apps", 1)), &all);
     let three = || Bench::new(Nodes::up("apps", 3));
     let together = suite::run("applications on three nodes", three, &EVERYWHERE.concat());
-    if alone == ExitCode::SUCCESS { together } else { alone }
+    let built = suite::run("applications without a Dockerfile", languages::bench, &languages::cases());
+    [alone, together].into_iter().find(|code| *code != ExitCode::SUCCESS).unwrap_or(built)
 }

@@ -1,6 +1,7 @@
 //! From a source to a running release, and back; an application in one file; sources that are watched.
 
 use crate::Bench;
+use acceptance::cluster::SOON;
 use acceptance::docker::answer;
 use acceptance::suite::Case;
 use acceptance::wait;
@@ -8,35 +9,58 @@ use std::process::Command;
 use std::time::Duration;
 
 pub const CASES: &[Case<Bench>] = &[
-    ("a folder becomes a release, and an earlier one comes back", releases),
-    ("a git push deploys", push),
     ("a source that is not understood gets a Dockerfile that would do", unknown),
     ("an application moves in one file to a node without a network", package),
     ("an application is published in a registry, and runs from there", publish),
+    ("a folder of a branch of a repository is deployed", repository),
+];
+
+/// Cases that are also run on three nodes.
+pub const EVERYWHERE: &[Case<Bench>] = &[
+    ("a folder becomes a release, and an earlier one comes back", releases),
+    ("a git push deploys", push),
     ("changed sources are carried into the containers", watch),
     ("each rule of a watch has its files and its action", rules),
 ];
 
 const DOCKERFILE: &str = "FROM sample:1\nCOPY page /www/index.html\nEXPOSE 80\n\
+    HEALTHCHECK --interval=100ms CMD wget -qO- http://127.0.0.1/\n\
     CMD [\"/bin/busybox\", \"httpd\", \"-f\", \"-p\", \"80\", \"-h\", \"/www\"]\n";
 
 fn releases(bench: &Bench) {
     bench.write("Dockerfile", DOCKERFILE);
     let folder = bench.nodes.path("app").display().to_string();
-    let page = || bench.nodes.from_outside("http://NODE1:8080/");
-    let gantry = bench.gantry();
+    let count = bench.nodes.all().len();
+    // Then a node that has not built the image needs it, too.
+    let replicas = count.min(2);
+    let page = || {
+        let ask = |number| bench.nodes.from_outside(&format!("http://NODE{number}:8080/"));
+        let mut pages: Vec<String> = (1..=count).flat_map(|number| vec![number; replicas]).map(ask).collect();
+        pages.dedup();
+        pages.join(" and ")
+    };
+    let (gantry, other) = (bench.gantry(), bench.nodes.cli(count));
     for text in ["one", "two"] {
         bench.write("page", text);
-        gantry.ok(&format!("deploy --quiet --name site --publish 8080 {folder}"));
+        gantry.ok(&format!("deploy --quiet --name site --publish 8080 --replicas {replicas} {folder}"));
         assert_eq!(page(), text);
     }
-    gantry.ok("rollback -q -p site");
+    // The last old container may still be answering what it was asked.
+    wait::until("each container has its own node", SOON, || {
+        let busy = bench.nodes.all().iter().filter(|docker| !docker.ok("ps -q").is_empty()).count();
+        wait::that(busy == replicas, format!("{busy} nodes have containers"))
+    });
+    let told = other.try_run(["rollback", "-p", "site"]).err;
+    assert!(
+        told.contains("back to release 1") && told.contains("as release 3, the same as 1: updated web"),
+        "{told}"
+    );
     assert_eq!(page(), "one");
     // Images of releases survive a cleaning.
     bench.nodes.docker(1).ok("image prune -f");
     gantry.ok("rollback -q -p site 2");
     assert_eq!(page(), "two");
-    assert_eq!(gantry.ok("releases -q -p site"), "4\n3\n2\n1");
+    assert_eq!(other.ok("releases -q -p site"), "4\n3\n2\n1");
     let refusal = gantry.fails("rollback -p site 9").err;
     assert!(refusal.contains("no release 9: there are 1, 2, 3, 4"), "{refusal}");
     gantry.ok("down -q -p site");
@@ -66,10 +90,48 @@ fn push(bench: &Bench) {
     assert!(told.contains(&format!("git remote add gantry {repository}")), "{told}");
     git(bench, &["remote", "add", "gantry", &repository]);
     let told = git(bench, &["push", "gantry", "HEAD"]);
-    let address =
-        told.lines().find_map(|line| line.split_once("http://localhost")).map(|(_, port)| port.trim());
+    let address = told.lines().find_map(|line| line.split_once("remote: http://")?.1.trim().rsplit_once(':'));
+    let address = address.map(|(_, port)| format!(":{port}"));
     let address = address.unwrap_or_else(|| panic!("no address: {told}"));
     assert_eq!(bench.nodes.from_outside(&format!("http://NODE1{address}/")), "pushed");
+    bench.write("page", "again");
+    git(bench, &["commit", "-qm", "two", "page"]);
+    git(bench, &["push", "gantry", "HEAD"]);
+    let last = bench.nodes.all().len();
+    assert_eq!(bench.nodes.from_outside(&format!("http://NODE{last}{address}/")), "again");
+}
+
+fn repository(bench: &Bench) {
+    let commit = |page: &str| {
+        bench.write("site/page", page);
+        git(bench, &["add", "."]);
+        git(bench, &["commit", "-qm", page]);
+        git(bench, &["rev-parse", "--short", "HEAD"]).trim().to_owned()
+    };
+    bench.write("site/Dockerfile", DOCKERFILE);
+    std::os::unix::fs::symlink("/etc", bench.nodes.path("app/outside")).expect("a link");
+    git(bench, &["init", "-q"]);
+    let main = commit("of main");
+    git(bench, &["checkout", "-qb", "next"]);
+    let next = commit("of next");
+    git(bench, &["checkout", "-q", "main"]);
+    bench.write("site/page", "not committed");
+    let url = format!("file://{}", bench.nodes.path("app").display());
+    let gantry = bench.gantry().with("XDG_DATA_HOME", bench.nodes.path("data").display().to_string());
+    for (part, page) in [("#next:site", "of next"), ("#:site", "of main")] {
+        gantry.ok(&format!("deploy --quiet --publish 8080 {url}{part}"));
+        assert_eq!(bench.nodes.from_outside("http://NODE1:8080/"), page);
+    }
+    assert_eq!(gantry.ok("releases -p app --format {{.Source}}"), format!("{url}@{main}\n{url}@{next}"));
+    for (part, told) in [
+        ("#none:site", "none"),
+        ("#main:none", "open the folder none"),
+        ("#main:outside", "not in the repository"),
+    ] {
+        let refusal = gantry.fails(&format!("deploy {url}{part}")).err;
+        assert!(refusal.contains(told), "{part}: {refusal}");
+    }
+    assert_eq!(bench.nodes.from_outside("http://NODE1:8080/"), "of main");
 }
 
 fn unknown(bench: &Bench) {
@@ -84,7 +146,9 @@ fn unknown(bench: &Bench) {
 
 fn package(bench: &Bench) {
     bench.write("conf/page", "from a folder");
-    bench.write("token", "geheim");
+    bench.write("conf/token", "geheim");
+    bench.write(".env", "UNUSED=geheim");
+    std::os::unix::fs::symlink("../.env", bench.nodes.path("app/conf/link")).expect("a link");
     let text = "name: boxed
 services:
   web:
@@ -93,7 +157,7 @@ services:
     ports: ['${PORT:-8080}:80']
     volumes: ['./conf:/www:ro']
     secrets: [token]
-secrets: {token: {file: ./token}}
+secrets: {token: {file: '${TOKEN:-./conf/token}'}}
 ";
     bench.up(text);
     let file = bench.nodes.path("boxed.tar").display().to_string();
@@ -104,10 +168,8 @@ secrets: {token: {file: ./token}}
     let packed = std::fs::read(&file).unwrap_or_else(|e| panic!("read {file}: {e}"));
     assert!(!packed.windows(6).any(|part| part == b"geheim"), "secrets stay where they are");
     let folder = bench.nodes.path("app/elsewhere").display().to_string();
-    bench.gantry().ok(&format!("compose install -q --no-up --set PORT=8090 {file} {folder}"));
-    let written = std::fs::write(format!("{folder}/token"), "new");
-    written.unwrap_or_else(|e| panic!("write the secret: {e}"));
-    bench.gantry().ok(&format!("up -q -f {folder}/compose.yaml"));
+    let token = bench.write("new", "another secret").display().to_string();
+    bench.gantry().ok(&format!("compose install -q --set PORT=8090 --set TOKEN={token} {file} {folder}"));
     assert_eq!(bench.nodes.from_outside("http://NODE1:8090/page"), "from a folder");
 }
 
@@ -184,14 +246,14 @@ fn watch(bench: &Bench) {
         });
     };
     shows("one");
-    let id = bench.nodes.docker(1).ok("ps -q");
+    let id = bench.done(&["ps", "-q"]);
     bench.write("src/page", "two, and longer");
     shows("two, and longer");
     wait::until("it was restarted with the new file", Duration::from_secs(20), || {
         let read = bench.compose(&["exec", "-T", "web", "cat", "/started"]);
         wait::that(read.out == "two, and longer", read.out + &read.err)
     });
-    assert_eq!(bench.nodes.docker(1).ok("ps -q"), id, "it is still the same container");
+    assert_eq!(bench.done(&["ps", "-q"]), id, "it is still the same container");
     watching.kill().unwrap_or_else(|e| panic!("stop watching: {e}"));
     let _ended = wait::finish(&mut watching);
 }

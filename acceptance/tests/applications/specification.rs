@@ -251,7 +251,7 @@ networks:
 fn builds(bench: &Bench) {
     bench.write("src/Dockerfile.other", "FROM sample:1 AS first
 ARG WHO
-RUN --mount=type=secret,id=token echo \"$WHO $(cat /run/secrets/token) $(ulimit -n)\" > /made; grep db /etc/hosts >> /made; df /dev/shm | tail -1 >> /made
+RUN --mount=type=secret,id=token --mount=type=secret,id=other echo \"$WHO $(cat /run/secrets/*) $(ulimit -n) $(ulimit -Hn)\" > /made; grep db /etc/hosts >> /made; df /dev/shm | tail -1 >> /made
 FROM first AS last
 RUN false
 ");
@@ -267,8 +267,8 @@ RUN false
       args: {WHO: me}
       labels: {of: image}
       tags: ['built:2']
-      secrets: [token]
-      ulimits: {nofile: 123}
+      secrets: [token, {source: token, target: other, uid: '1', gid: '1', mode: 0400}]
+      ulimits: {nofile: {soft: 123, hard: 456}, core: 0}
       shm_size: 8m
       extra_hosts: ['db:10.0.0.9']
       network: none
@@ -280,7 +280,7 @@ RUN false
 secrets: {token: {file: token}}
 ");
     let made = bench.exec("a", &["cat", "/made"]);
-    assert!(made.starts_with("me secret 123\n"), "{made}");
+    assert!(made.starts_with("me secretsecret 123 456\n"), "{made}");
     assert!(made.contains("10.0.0.9") && made.contains(" 8192 "), "{made}");
     let docker = bench.nodes.docker(1);
     assert_eq!(docker.ok("image inspect --format {{.Config.Labels.of}} built:2"), "image");
@@ -295,7 +295,7 @@ fn told(bench: &Bench) {
     cpu_percent: 50
     isolation: hyperv
     mac_address: '02:42:ac:11:00:99'
-    credential_spec: {file: x}
+    credential_spec: {file: x, config: y, registry: z}
     volumes: ['./no-such-file.conf:/etc/some.conf']
     deploy: {placement: {constraints: [node.hostname == NODE]}}
 "

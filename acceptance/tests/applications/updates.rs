@@ -16,6 +16,9 @@ pub const CASES: &[Case<Bench>] = &[
     ("Docker's client scales a service, and nothing else changes", scaled_by_docker),
 ];
 
+/// Cases that are also run on three nodes.
+pub const EVERYWHERE: &[Case<Bench>] = &[("a service starts when others are healthy or done", conditions)];
+
 /// A web server that shows this text.
 pub fn site(text: &str) -> String {
     format!(
@@ -88,6 +91,32 @@ volumes: {data: {}}
     assert!(ps.contains("app-web-1") && !ps.contains("app-migrate"), "{ps}");
 }
 
+/// Each one ends for good if it starts too early.
+fn conditions(bench: &Bench) {
+    bench.up("services:
+  db:
+    image: sample:1
+    command: [sh, -c, 'mkdir /www; /bin/busybox httpd -p 80 -h /www; sleep 0.5; echo > /www/ready; sleep 1000']
+    healthcheck: {test: test -f /www/ready, interval: 100ms, retries: 100}
+  migrate:
+    image: sample:1
+    command: [sh, -c, 'wget -qO /dev/null http://db/ready && sleep 0.5 && cat /proc/uptime']
+    restart: 'no'
+    depends_on: {db: {condition: service_healthy}}
+  web:
+    image: sample:1
+    command: [sh, -c, 'cat /proc/uptime > /started; sleep 1000']
+    depends_on: {migrate: {condition: service_completed_successfully}}
+");
+    // All nodes are on this machine.
+    let seconds = |text: String| -> f64 {
+        text.split(' ').next().and_then(|word| word.parse().ok()).unwrap_or_else(|| panic!("no time: {text}"))
+    };
+    let ended = seconds(bench.done(&["logs", "--no-log-prefix", "migrate"]));
+    let started = seconds(bench.exec("web", &["cat", "/started"]));
+    assert!(ended <= started, "web has started at {started}, and migrate has ended at {ended}");
+}
+
 /// Clients that ask all the time.
 fn visitors(bench: &Bench) -> Traffic {
     let url = format!("http://{}:8080/", bench.nodes.address(1));
@@ -101,10 +130,14 @@ fn visitors(bench: &Bench) -> Traffic {
 fn update(bench: &Bench) {
     bench.up(&site("one"));
     let visitors = visitors(bench);
-    for text in ["two", "three"] {
-        bench.up(&site(text));
+    // The last two have no health check, as the file in docs/applications.md.
+    let unchecked = |text| site(text).replace("healthcheck:", "x-healthcheck:");
+    for (text, file) in [("two", site("two")), ("three", unchecked("three")), ("four", unchecked("four"))] {
+        bench.up(&file);
         assert_eq!(bench.nodes.from_outside("http://NODE1:8080/"), text);
     }
+    bench.done(&["rollback", "-q"]);
+    assert_eq!(bench.nodes.from_outside("http://NODE1:8080/"), "three");
     let (asked, lost) = visitors.stop();
     assert!(asked > 50 && lost.is_empty(), "{} of {asked} requests were lost: {lost:?}", lost.len());
 }

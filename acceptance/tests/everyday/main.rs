@@ -169,6 +169,12 @@ configs:
     is("container_memory_working_set_bytes%7Bname=%22figures-scraper-1%22%7D", |bytes| bytes > 1e6);
     is("process_resident_memory_bytes", |bytes| bytes > 1e6);
     is("gantry_service_tasks_running%7Bservice=%22figures_web%22%7D", |count| count == 2.0);
+    is("gantry_raft_is_leader", |leads| leads == 1.0);
+    is("gantry_registry_repositories", |count| count >= 0.0);
+    is("gantry_network_containers%7Bnetwork=%22figures_default%22%7D", |count| count == 2.0);
+    let traffic = "container_network_receive_bytes_total*on(instance,id,interface)group_left(network)\
+        gantry_network_interface_info%7Bnetwork=%22figures_default%22%7D";
+    is(&format!("count({traffic})"), |count| count == 2.0);
     gantry.ok(&format!("down -q -v -p figures -f {file}"));
 }
 

@@ -171,7 +171,8 @@ pub fn main(mut args: Vec<OsString>) -> u8 {
     }
 }
 
-/// Replaces this process by a plug-in, if the command is one. Returns only if it is none, or with the reason why it can't run.
+/// Replaces this process by a plug-in or by Docker's own client, if the command is theirs. Returns only if it is not, or with the
+/// reason why it can't run.
 fn become_plugin(args: &[OsString]) -> Option<Error> {
     let word = args.get(command_place(args))?.to_str()?;
     // Users of `docker compose` have containers that the plug-in has made, and Gantry's own command makes services.
@@ -181,11 +182,13 @@ fn become_plugin(args: &[OsString]) -> Option<Error> {
     }
     let global = Global::before_command(args)?;
     let choice = global.choice();
-    let plugin = plugin::find(&choice.config_folder, word)?;
     // The plug-in reads flags and contexts itself, but it would look for Docker's socket.
     let address =
         (global.host.is_none() && choice.current() == endpoint::DEFAULT).then(|| choice.default_address());
-    Some(plugin.exec(args, address))
+    match plugin::find(&choice.config_folder, word) {
+        Some(plugin) => Some(plugin.exec(args, address)),
+        None => (name::get() == Name::Docker).then(|| plugin::exec_stock(word, args, address)).flatten(),
+    }
 }
 
 /// The words of the command that clap has found, such as `container run`.
@@ -260,6 +263,16 @@ fn usage_error(error: &clap::Error, words: &[&str]) -> String {
     let told: Vec<&str> = rendered.trim_end().split("\n\n").filter(kept).collect();
     let mut command = App::command().bin_name(name::get().word());
     command.build();
+    let is_of_compose = |word: &&&str| {
+        command.find_subcommand(word).is_none()
+            && command
+                .find_subcommand("compose")
+                .is_some_and(|compose| compose.find_subcommand(word).is_some())
+    };
+    let tip = words
+        .first()
+        .filter(is_of_compose)
+        .map(|word| format!("\n  tip: for an application, it is '{} compose {word}'", name::get().word()));
     let mut at = &mut command;
     for word in words {
         if at.find_subcommand(word).is_none() {
@@ -272,7 +285,7 @@ fn usage_error(error: &clap::Error, words: &[&str]) -> String {
     }
     let usage = name::get().speak(&at.render_usage().to_string());
     let name = at.get_bin_name().unwrap_or("gantry");
-    let told = told.join("\n");
+    let told = told.join("\n") + tip.as_deref().unwrap_or_default();
     let told = told.trim_start_matches("error: ").trim_end();
     format!("{name}: {told}\n\n{usage}\n\nRun '{name} --help' for more information\n")
 }

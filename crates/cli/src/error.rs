@@ -166,6 +166,7 @@ impl Error {
                 Error::Daemon { status, kind, message: format!("{what}: {message}") }
             }
             Error::Stream(message) => Error::Stream(format!("{what}: {message}")),
+            Error::Invalid(message) => Error::Invalid(format!("{what}: {message}")),
             error => error,
         }
     }

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -188,6 +189,9 @@ pub struct Playground {
     gantry: PathBuf,
     daemon_flags: Vec<String>,
     switch: processes::Recorded,
+    /// `gantry panel`, if it was started for this playground.
+    #[serde(default)]
+    panel: Option<processes::Recorded>,
 }
 
 /// Starts a playground. `say` gets a line for each step. If a step fails, everything is removed again.
@@ -229,6 +233,7 @@ fn build(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
         gantry: options.gantry.clone(),
         daemon_flags: options.daemon_flags.clone(),
         switch,
+        panel: None,
     };
     playground.save()?;
     links::make_switch(&playground)?;
@@ -386,6 +391,20 @@ impl Playground {
         cluster::wait_for_answer(&self.nodes[index], Duration::from_secs(30))
     }
 
+    /// Starts `gantry panel` for a node. It runs on this host until the playground goes. Returns the file with its output.
+    pub fn start_panel(&mut self, number: usize) -> Result<PathBuf, Error> {
+        let host = format!("unix://{}", self.node(number)?.socket.display());
+        let args = ["--host", &host, "panel", "--no-browser"].map(str::to_owned);
+        let log = run_folder(&self.name).join("panel.log");
+        // The output has a link that logs in.
+        let mut private = fs::File::options();
+        let made = private.create(true).write(true).truncate(true).mode(0o600).open(&log);
+        made.map_err(failed(format!("make {}", log.display())))?;
+        self.panel.iter().try_for_each(processes::Recorded::end)?;
+        self.panel = Some(processes::spawn(&self.gantry, &args, &log)?);
+        self.save().map(|()| log)
+    }
+
     fn save(&self) -> Result<(), Error> {
         let path = state_file(&self.name);
         let text =
@@ -399,6 +418,7 @@ impl Playground {
     fn end_processes(&self) -> Result<(), Error> {
         let mut holders: Vec<&processes::Recorded> = self.nodes.iter().map(|n| &n.holder).collect();
         holders.push(&self.switch);
+        holders.extend(&self.panel);
         for node in &self.nodes {
             processes::end_node(node)?;
         }

@@ -15,6 +15,7 @@ mod rollout;
 mod tests;
 
 pub use mounts::is_nameless_volume;
+pub use network::link_local;
 
 use crate::error::Place;
 use crate::model::{Condition, Network, NetworkMode, Project, Restart, Service};
@@ -34,10 +35,17 @@ pub const LABEL_STACK: &str = "com.docker.stack.namespace";
 pub const LABEL_PROJECT: &str = "com.docker.compose.project";
 /// The label with the digest of what the files say about a service or a network.
 pub const LABEL_HASH: &str = "com.docker.compose.config-hash";
+/// The label with the number of containers of a service that has not run yet.
+pub const LABEL_SCALE: &str = "gantry.scale";
 /// The label with a service's key in its file.
 pub const LABEL_SERVICE: &str = "com.docker.compose.service";
 /// The label that says what a service waits for, as docker compose writes it: `db:service_healthy:false,…`.
 pub const LABEL_NEEDS: &str = "com.docker.compose.depends_on";
+
+/// The option of a service's network with the MAC address of its container, as Docker's drivers call it.
+pub const OPTION_MAC: &str = "com.docker.network.endpoint.macaddress";
+/// The option with its link-local addresses, with commas between them.
+pub const OPTION_LINK_LOCAL: &str = "gantry.endpoint.link-local";
 
 /// The objects of a cluster that make an application.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -120,6 +128,8 @@ pub struct HostFile {
 pub struct Facts {
     /// The images of services, by key. A service without an entry has the one of its file.
     pub images: BTreeMap<String, Image>,
+    /// The images that are mounted, by their names in the files.
+    pub mounted: BTreeMap<String, Image>,
     /// Files and folders that are mounted, but not there.
     pub missing: BTreeSet<String>,
     /// The secrets' and configs' files, by path. A path that ends with `/.` is that of an empty folder.
@@ -134,6 +144,8 @@ pub struct Facts {
     pub resource_kinds: BTreeSet<String>,
     /// Whether tasks may run on other nodes than this one.
     pub has_other_nodes: bool,
+    /// The host name and the id of this node.
+    pub this_node: Vec<String>,
 }
 
 impl Facts {

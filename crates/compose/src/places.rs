@@ -42,21 +42,63 @@ impl Places {
         Some(Place { file, line, column })
     }
 
-    /// The key of a service that a sentence speaks of: the longest one whose name is a word there. Otherwise the service.
+    /// The key of a service that a sentence speaks of: the longest one whose name is a word there, or else the one with the
+    /// longest value that stands there. Otherwise the service.
     pub fn subject(&self, service: &str, sentence: &str) -> String {
         // `port` is said of `ports`, and `stop-grace-period` of `stop_grace_period`.
         let plain = |text: &str| text.to_lowercase().replace(['_', '-'], "").trim_end_matches('s').to_owned();
-        let words: Vec<String> =
-            sentence.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_').map(plain).collect();
+        let words: Vec<String> = sentence.split(|c| !is_of_word(c)).map(plain).collect();
         let is_meant = |key: &&str| {
-            words.contains(&plain(key)) || (*key == "volumes" && words.contains(&plain("mount")))
+            let other = match *key {
+                "volumes" => "mount",
+                "mem_limit" | "mem_reservation" => "memory",
+                "memswap_limit" => "memoryswap",
+                "cpuset" => "cpus",
+                "oom_score_adj" => "oom",
+                "stop_signal" => "signal",
+                "logging" => "log",
+                "deploy" => "constraints",
+                "container_name" if sentence.contains("container name") => return true,
+                "cpu_quota" => "quota",
+                "healthcheck" => "healthconfig",
+                key => key,
+            };
+            words.contains(&plain(key)) || words.contains(&plain(other))
         };
         let keys = self.tree.get("services").and_then(|all| all.get(service)).and_then(Node::map);
-        let keys = keys.into_iter().flat_map(|map| map.keys()).map(|key| &**key);
-        match keys.filter(is_meant).max_by_key(|key| key.len()) {
+        let keys = keys.into_iter().flatten().map(|(key, node)| (&**key, node));
+        let named = keys.clone().map(|(key, _)| key).filter(is_meant).max_by_key(|key| key.len());
+        let quoted = || {
+            // Any word may stand in these.
+            let keys =
+                keys.filter(|(key, _)| !["environment", "labels", "depends_on", "command"].contains(key));
+            keys.filter_map(|(key, node)| Some((longest_in(node, sentence)?, key))).max().map(|(_, key)| key)
+        };
+        match named.or_else(quoted) {
             Some(key) => format!("services.{service}.{key}"),
             None => format!("services.{service}"),
         }
+    }
+}
+
+fn is_of_word(letter: char) -> bool {
+    letter.is_alphanumeric() || letter == '-' || letter == '_'
+}
+
+/// The length of the longest text below a node that stands in a sentence, and not as a part of a word.
+fn longest_in(node: &Node, sentence: &str) -> Option<usize> {
+    match &node.value {
+        Value::Text(text) if text.len() > 2 => {
+            // A sentence names what is mounted, not how.
+            let text = text.trim_end_matches(":ro").trim_end_matches(":rw");
+            let is_whole = |(at, _): (usize, &str)| {
+                !sentence[..at].ends_with(is_of_word) && !sentence[at + text.len()..].starts_with(is_of_word)
+            };
+            sentence.match_indices(text).any(is_whole).then_some(text.len())
+        }
+        Value::List(list) => list.iter().filter_map(|node| longest_in(node, sentence)).max(),
+        Value::Map(map) => map.values().filter_map(|node| longest_in(node, sentence)).max(),
+        _ => None,
     }
 }
 

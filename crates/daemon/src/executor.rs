@@ -19,6 +19,7 @@ mod listening;
 mod resident;
 mod run_logs;
 mod single;
+mod trial;
 mod usage;
 
 use crate::front;
@@ -52,6 +53,7 @@ pub use container::{COMPANION, LABEL_TASK_ID, outline, outline_of_mount};
 pub use describe::Description;
 pub(crate) use functions::LABEL_HOST as LABEL_FUNCTION_HOST;
 pub use run_logs::RunLogs;
+pub use trial::Candidate;
 
 /// The request for a container that is like those of a service, but belongs to no task.
 pub fn single(

@@ -306,6 +306,7 @@ async fn open(
         images: Arc::clone(&images),
         networks: Arc::clone(&networks),
         cluster: cluster.clone(),
+        has_authorization: !settings.plugins.authorization.is_empty(),
     });
     migrations.resume();
     let listeners = Arc::default();
@@ -410,6 +411,7 @@ async fn open_cluster(
         host: host.clone(),
         labels: settings.labels.clone(),
         resources: settings.isolation.resources.iter().cloned().chain(link).collect(),
+        addresses: crate::panel::addresses(settings, name),
     };
     let (networks, front, puller) = (Arc::clone(networks), Arc::clone(front), Arc::clone(puller));
     let run_logs = RunLogs::new(&settings.data_root);
@@ -463,6 +465,8 @@ async fn serve_until_told(
     tasks.spawn(attachments::give_back_unused(Arc::clone(daemon), stop.clone()));
     tasks.spawn(telemetry::send(Arc::clone(daemon), stop.clone()));
     tasks.spawn(history::record(Arc::clone(daemon), stop.clone()));
+    tasks.spawn(history::measure_volumes(Arc::clone(daemon), stop.clone()));
+    tasks.spawn(crate::registry::forward_events(Arc::clone(daemon), stop.clone()));
     tasks.spawn(job_trace::write(Arc::clone(daemon), stop.clone()));
     tasks.spawn(metrics::plugins::serve(Arc::clone(daemon), stop.clone()));
     tasks.spawn(alerts::watch(Arc::clone(daemon), stop.clone()));

@@ -42,6 +42,7 @@ mod restart;
 mod same;
 mod surroundings;
 mod transient;
+mod trial;
 mod users;
 
 pub use archive::ArchiveReader;

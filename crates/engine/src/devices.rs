@@ -144,6 +144,11 @@ pub(crate) fn unified_cgroups() -> bool {
     hierarchies().is_ok_and(|h| matches!(h.layout(), Layout::Unified))
 }
 
+/// Whether some hierarchy has this controller.
+pub(crate) fn has_controller(name: &str) -> bool {
+    hierarchies().is_ok_and(|h| h.controllers().contains(&name))
+}
+
 /// An existing cgroup, by its path in every hierarchy.
 pub(crate) fn cgroup(path: &str) -> Result<Cgroup> {
     Cgroup::at(hierarchies()?, path).map_err(|error| cgroup_error(path, &error))

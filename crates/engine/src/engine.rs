@@ -92,6 +92,11 @@ impl Engine {
         lease::extend(&path, until).map_err(io("write the lease", &path))
     }
 
+    /// Whether `pids_limit` can be enforced.
+    pub fn can_limit_processes(&self) -> bool {
+        self.config().has_cgroups && crate::devices::has_controller("pids")
+    }
+
     /// The devices that vendors' files describe, by their whole names: `nvidia.com/gpu=0`.
     pub fn device_names(&self) -> Vec<String> {
         Devices::read(&self.config().device_folders).names()

@@ -151,6 +151,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn logs_rotate_and_are_compressed_unless_somebody_says_otherwise() {
+        let (defaults, mut log) = (EngineConfig::new("/d", "/r", "/m"), Log::default());
+        complete(&mut log, &defaults);
+        let (choice, _) = choose(&log, &defaults).expect("a driver");
+        assert!(matches!(
+            choice,
+            LogChoice::JsonFile { max_size: 20_971_520, max_file: 5, compress: true, .. }
+        ));
+    }
+
+    #[test]
     fn log_options_are_read_or_refused() {
         let defaults = EngineConfig::new("/d", "/r", "/m");
         let read = |driver: &str, key: &str, value: &str| {

@@ -174,13 +174,7 @@ impl Volumes {
         let check_owner = |other: &VolumeRecord| same::check("volume", &name, &other.labels, &request.labels);
         if let Some(known) = self.known(&name) {
             check_owner(&known)?;
-            let conflict = |what: String| Error::Conflict(format!("create {name}: conflict: {what}"));
-            if !request.driver.is_empty() && request.driver != known.driver {
-                return Err(conflict(format!("volume already exists with driver {}", known.driver)));
-            }
-            if !request.options.is_empty() && request.options != known.options {
-                return Err(conflict("volume already exists but specified options are different".to_owned()));
-            }
+            check_agrees(&known, &request)?;
             // A plug-in may have lost it, or another node has removed it.
             self.provide(&known).await?;
             return Ok(known);
@@ -373,6 +367,12 @@ impl Volumes {
         Ok(pruned)
     }
 
+    /// The size of a volume that is only a folder of the engine. A look into others may wait for a server.
+    pub async fn plain_size(&self, name: &str) -> Option<u64> {
+        let volume = self.get(name).ok().filter(|_| self.is_plain(name))?;
+        volume_size(&volume).await.ok()
+    }
+
     /// The volumes on this node, with their size and the number of containers that use them.
     pub async fn sizes(&self) -> Result<Vec<(VolumeView, u64, usize)>> {
         let users = self.users();
@@ -447,6 +447,18 @@ async fn to_its_end<T: Send + 'static>(
 async fn volume_size(volume: &VolumeView) -> Result<u64> {
     let path = volume.mountpoint.clone();
     blocking("volume size", move || Ok(tree_size(&path))).await
+}
+
+/// Refuses a request for a volume that exists with another driver or other options.
+fn check_agrees(known: &VolumeRecord, request: &VolumeRequest) -> Result<()> {
+    let conflict = |what: &str| Error::Conflict(format!("create {}: conflict: {what}", known.name));
+    if !request.driver.is_empty() && request.driver != known.driver {
+        return Err(conflict(&format!("volume already exists with driver {}", known.driver)));
+    }
+    if !request.options.is_empty() && request.options != known.options {
+        return Err(conflict("volume already exists but specified options are different"));
+    }
+    Ok(())
 }
 
 /// The requested name, or a random one.

@@ -1,6 +1,6 @@
 //! Mount options as in fstab, sorted by the part of the kernel that needs them.
 
-use gantry_linux::mount::{Attributes, Depth, Propagation, attr};
+use gantry_linux::mount::{Attributes, Depth, Parameter, Propagation, attr};
 
 /// What kind of mount the options ask for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,6 +85,17 @@ fn propagation(word: &str) -> Option<(Propagation, Depth)> {
         _ => return None,
     };
     Some((propagation, depth))
+}
+
+impl Options {
+    /// What a new file system is given.
+    pub fn for_file_system(&self) -> impl Iterator<Item = Parameter<'_>> {
+        let own = self.parameters.iter().map(|word| match word.split_once('=') {
+            Some((key, value)) => Parameter::Value(key, value),
+            None => Parameter::Flag(word),
+        });
+        self.superblock.iter().map(|word| Parameter::Flag(word)).chain(own)
+    }
 }
 
 /// Sorts options; `bind` says that the mount's type is `bind`.

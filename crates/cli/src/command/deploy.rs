@@ -9,7 +9,7 @@ mod receive;
 mod recipe;
 mod source;
 
-use super::compose::{Files, up};
+use super::compose::{Files, ports, up};
 use crate::client::Call;
 use crate::command::compose::releases::Origin;
 use crate::context::Context;
@@ -158,13 +158,7 @@ fn project(arguments: &Arguments, source: &Source, recipe: &Recipe) -> Result<te
 /// Tells where the application answers.
 async fn tell_address(name: &str, context: &Context) -> Result<()> {
     let service: Value = context.client.json(Call::get(format!("/services/{name}_{SERVICE}"))).await?;
-    let info: Value = context.client.get("/info").await?;
-    // Who pushes by SSH is on another machine, which knows this one by the address that it called.
-    let called = std::env::var("SSH_CONNECTION").unwrap_or_default();
-    let called = called.split(' ').nth(2).filter(|address| !address.is_empty());
-    let known = Some(info.text("Swarm.NodeAddr")).filter(|address| !address.is_empty());
-    let node = known.or(called).unwrap_or("localhost");
-    let node = if node.contains(':') { format!("[{node}]") } else { node.to_owned() };
+    let node = ports::host(context).await?;
     for port in service.list("Endpoint.Ports") {
         table::line(&format!("http://{node}:{}", port.int("PublishedPort")));
     }

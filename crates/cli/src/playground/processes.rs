@@ -135,7 +135,7 @@ fn keep_mounts_private() -> Result<(), Error> {
         .map_err(failed(act))
 }
 
-fn spawn(program: &Path, args: &[String], log: &Path) -> Result<Recorded, Error> {
+pub(super) fn spawn(program: &Path, args: &[String], log: &Path) -> Result<Recorded, Error> {
     let act = || format!("start {}", program.display());
     let output = File::options()
         .create(true)

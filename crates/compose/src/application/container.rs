@@ -57,7 +57,7 @@ pub fn container(subject: &Subject<'_>, notes: &mut Notes) -> ContainerSpec {
         pull_policy: Some(pull_policy(service)),
         container_name: container_name(subject, notes),
         ready_ports: ready_ports(subject, &image.ports),
-        host: host::options(subject, notes),
+        host: host::options(subject, notes).map(Box::new),
         hooks: hooks(service),
         ..ContainerSpec::default()
     }

@@ -106,8 +106,8 @@ fn refuse(subject: &Subject<'_>, notes: &mut Notes) {
         };
         notes.refuse(subject.path(key), why);
     }
-    if !service.mac_address.is_empty() {
-        notes.ignore(subject.path("mac_address"), "the address follows from the IP address");
+    if !service.mac_address.is_empty() && service.network_mode.is_some() {
+        notes.ignore(subject.path("mac_address"), "with a network_mode, it is the network's to choose");
     }
 }
 

@@ -1,7 +1,7 @@
 //! What a service's containers see of the outside: volumes, folders, memory, images.
 
 use super::{DIGITS, LABEL_PROJECT, Notes, Subject, labels, literal};
-use crate::model::{Mount, MountKind, Recursive, Service};
+use crate::model::{DeployMode, Mount, MountKind, Recursive, Service};
 use gantry_model::container::{
     BindOptions, DriverConfig, ImageOptions, Mount as Wanted, TmpfsOptions, VolumeOptions,
 };
@@ -65,6 +65,10 @@ fn one(subject: &Subject<'_>, index: usize, mount: &Mount, notes: &mut Notes) ->
                 Some(TmpfsOptions { size_bytes: memory.size.0, mode, ..Default::default() });
         }
         MountKind::Image => {
+            // All nodes mount the same image, and another one under this name is a change.
+            if let Some(image) = subject.facts.mounted.get(&mount.source) {
+                wanted.source.clone_from(if image.id.is_empty() { &image.reference } else { &image.id });
+            }
             let subpath = mount.image.clone().unwrap_or_default().subpath;
             wanted.image_options = Some(ImageOptions { subpath });
         }
@@ -139,17 +143,8 @@ fn nameless(subject: &Subject<'_>, target: &str) -> Wanted {
 
 fn bind(subject: &Subject<'_>, mount: &Mount, path: &str, wanted: &mut Wanted, notes: &mut Notes) {
     let options = mount.bind.clone().unwrap_or_default();
-    let folder = subject.project.folder.trim_end_matches('/');
-    let is_own =
-        mount.source.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    if subject.facts.has_other_nodes && is_own && !is_pinned(subject) {
-        notes.refuse(
-            path,
-            format!(
-                "{} is on this machine, but the service may run on others: use configs for files, or add deploy.placement.constraints: [node.hostname == NAME]",
-                mount.source
-            ),
-        );
+    if subject.facts.has_other_nodes {
+        check_other_nodes(subject, mount, path, notes);
     }
     if options.create_host_path.is_on() && subject.facts.missing.contains(&mount.source) {
         notes.ignore(path, format!("{} is not there, and becomes an empty folder", mount.source));
@@ -164,11 +159,83 @@ fn bind(subject: &Subject<'_>, mount: &Mount, path: &str, wanted: &mut Wanted, n
     });
 }
 
+/// Folders of the system. Who mounts one of them, or something below it, means that of the container's node.
+const SYSTEM: [&str; 12] = [
+    "/bin", "/boot", "/dev", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/usr", "/var/log",
+    "/var/run",
+];
+/// Other things that each node has. What is below them may be anybody's.
+const USUAL: [&str; 16] = [
+    "",
+    "/etc",
+    "/etc/group",
+    "/etc/hostname",
+    "/etc/hosts",
+    "/etc/localtime",
+    "/etc/machine-id",
+    "/etc/os-release",
+    "/etc/passwd",
+    "/etc/resolv.conf",
+    "/etc/ssl/certs",
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/timezone",
+    "/tmp",
+    "/var",
+    "/var/lib",
+];
+
+fn is_below(path: &str, folder: &str) -> bool {
+    path.strip_prefix(folder.trim_end_matches('/'))
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Says what other nodes may lack. It is refused where a container would get an empty folder without a word.
+fn check_other_nodes(subject: &Subject<'_>, mount: &Mount, path: &str, notes: &mut Notes) {
+    const PIN: &str = "add deploy.placement.constraints: [node.hostname == NAME]";
+    let source = &crate::path::clean(&mount.source);
+    let is_own = is_below(source, &subject.project.folder);
+    if let Some(node) = pinned_to(subject) {
+        if is_own && !subject.facts.this_node.iter().any(|name| name.eq_ignore_ascii_case(node)) {
+            notes.ignore(path, format!("{source} is on this machine, but the service runs on {node}: copy it there, or use configs for files"));
+        }
+        return;
+    }
+    let is_usual =
+        USUAL.contains(&source.trim_end_matches('/')) || SYSTEM.iter().any(|folder| is_below(source, folder));
+    if is_usual && !is_own {
+        return;
+    }
+    let deploy = subject.service.deploy.as_ref();
+    // Who has chosen the nodes may have prepared them.
+    let has_chosen = deploy.is_some_and(|deploy| {
+        matches!(deploy.mode, Some(DeployMode::Global | DeployMode::GlobalJob))
+            || deploy.placement.constraints.iter().any(|constraint| constraint.contains(".labels."))
+    });
+    let is_made = mount.bind.clone().unwrap_or_default().create_host_path.is_on();
+    if !is_made {
+        notes.ignore(path, format!("each node needs {source}. On one that lacks it, the container does not start: make it on all nodes, or {PIN}"));
+    } else if has_chosen && !is_own {
+        notes.ignore(path, format!("each node that runs the service needs {source}. On one that lacks it, it becomes an empty folder: make it there"));
+    } else {
+        let why = if is_own {
+            "is on this machine, but the service may run on others"
+        } else {
+            "may be missing on other nodes, where it would become an empty folder"
+        };
+        notes.refuse(path, format!("{source} {why}: use configs for files, or {PIN}. If all nodes have it, say so with the long form and bind.create_host_path: false"));
+    }
+}
+
+/// The host name or the id of the only node on which the service runs.
+fn pinned_to<'a>(subject: &Subject<'a>) -> Option<&'a str> {
+    let mut constraints = subject.service.deploy.iter().flat_map(|deploy| &deploy.placement.constraints);
+    constraints.find_map(|constraint| {
+        let (key, value) = constraint.split_once("==")?;
+        matches!(key.trim(), "node.hostname" | "node.id").then(|| value.trim())
+    })
+}
+
 /// Whether the service runs on one particular node.
 pub fn is_pinned(subject: &Subject<'_>) -> bool {
-    let constraints = subject.service.deploy.iter().flat_map(|deploy| &deploy.placement.constraints);
-    constraints.into_iter().any(|constraint| {
-        let names_node = |key: &str| matches!(key.trim(), "node.hostname" | "node.id");
-        constraint.split_once("==").is_some_and(|(key, _)| names_node(key))
-    })
+    pinned_to(subject).is_some()
 }

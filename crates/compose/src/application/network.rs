@@ -1,12 +1,13 @@
 //! How a service is connected: networks, names and published ports.
 
 use super::mounts::is_pinned;
-use super::{Notes, Subject, has_network};
-use crate::model::{Attachment, EndpointMode, NetworkMode, Port, PortMode, Protocol};
+use super::{Notes, OPTION_LINK_LOCAL, OPTION_MAC, Subject, has_network};
+use crate::model::{Attachment, DeployMode, EndpointMode, NetworkMode, Port, PortMode, Protocol};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{
     EndpointMode as Resolves, EndpointSpec, NetworkAttachmentConfig, PortConfig, PublishMode,
 };
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// The option of a bridge for the address at which ports are published.
@@ -27,32 +28,31 @@ pub fn attachments(subject: &Subject<'_>, notes: &mut Notes) -> Vec<NetworkAttac
     let mut networks: Vec<(&String, Attachment)> =
         subject.service.networks.iter().map(|(key, attachment)| (key, given(attachment))).collect();
     networks.sort_by_key(|(_, attachment)| std::cmp::Reverse((attachment.gw_priority, attachment.priority)));
-    networks.into_iter().filter_map(|(key, attachment)| one(subject, key, attachment, notes)).collect()
+    // The service's own `mac_address` is that of its first network.
+    let first = networks.first().map(|(key, _)| *key);
+    networks.into_iter().filter_map(|(key, attachment)| one(subject, key, attachment, first, notes)).collect()
 }
 
 fn one(
     subject: &Subject<'_>,
     key: &str,
     attachment: Attachment,
+    first: Option<&String>,
     notes: &mut Notes,
 ) -> Option<NetworkAttachmentConfig> {
     let path = |name: &str| subject.path(&format!("networks.{key}.{name}"));
     let network = subject.project.networks.get(key)?;
-    if !attachment.mac_address.is_empty() {
-        notes.ignore(path("mac_address"), "the address follows from the IP address");
-    }
-    if !attachment.link_local_ips.is_empty() {
-        notes.ignore(path("link_local_ips"), "the network has no link-local addresses");
-    }
+    let link = link_options(subject, key, &attachment, first, notes);
     let addresses = [attachment.ipv4_address, attachment.ipv6_address];
     let addresses: Vec<String> = addresses.into_iter().filter(|address| !address.is_empty()).collect();
-    if !addresses.is_empty() && subject.service.replicas() > 1 {
+    if !addresses.is_empty() && has_several(subject) {
         notes.refuse(
             path("ipv4_address"),
             "several containers can't have one address: remove it, or scale to 1",
         );
     }
     let mut driver_opts = attachment.driver_opts;
+    driver_opts.extend(link);
     if !attachment.interface_name.is_empty() {
         driver_opts.insert("com.docker.network.endpoint.ifname".to_owned(), attachment.interface_name);
     }
@@ -82,6 +82,83 @@ fn one(
         driver_opts,
         addresses,
     })
+}
+
+/// Whether the service has more than one container.
+fn has_several(subject: &Subject<'_>) -> bool {
+    let mode = subject.service.deploy.as_ref().and_then(|deploy| deploy.mode);
+    let is_everywhere = matches!(mode, Some(DeployMode::Global | DeployMode::GlobalJob));
+    subject.service.replicas() > 1 || is_everywhere && subject.facts.has_other_nodes
+}
+
+/// The options for the MAC address and the link-local addresses of a container. `first` is the key of its first network.
+fn link_options(
+    subject: &Subject<'_>,
+    key: &str,
+    attachment: &Attachment,
+    first: Option<&String>,
+    notes: &mut Notes,
+) -> BTreeMap<String, String> {
+    const OTHERS: &str = "use driver macvlan, or an external network of the node";
+    let mut options = BTreeMap::new();
+    let Some(network) = subject.project.networks.get(key) else { return options };
+    let spans_nodes = match network.driver.as_str() {
+        _ if network.external => !subject.facts.node_networks.contains(&network.name),
+        "" | "bridge" | "overlay" => matches!(network.ipam.driver.as_str(), "" | "default"),
+        _ => false,
+    };
+    let several = "several containers can't have one address: remove it, or scale to 1";
+    let (path, mac) = match &attachment.mac_address {
+        mac if mac.is_empty() && first.is_some_and(|first| first == key) => {
+            (subject.path("mac_address"), &subject.service.mac_address)
+        }
+        mac => (subject.path(&format!("networks.{key}.mac_address")), mac),
+    };
+    match () {
+        () if mac.is_empty() => {}
+        () if spans_nodes => notes
+            .ignore(path, format!("in a network that spans nodes, it follows from the IP address: {OTHERS}")),
+        () if !is_mac(mac) => notes.refuse(path, format!("{mac:?} is no MAC address of one interface")),
+        () if has_several(subject) => notes.refuse(path, several),
+        () => drop(options.insert(OPTION_MAC.to_owned(), mac.clone())),
+    }
+    let (path, local) = (subject.path(&format!("networks.{key}.link_local_ips")), &attachment.link_local_ips);
+    match local.iter().find(|text| link_local(text).is_none()) {
+        _ if local.is_empty() => {}
+        Some(bad) => notes.refuse(path, format!("{bad:?} is no link-local address")),
+        None if has_several(subject) => notes.refuse(path, several),
+        None => {
+            if spans_nodes && subject.facts.has_other_nodes {
+                notes.ignore(
+                    path,
+                    format!("only containers on the same node reach these addresses: {OTHERS}"),
+                );
+            }
+            options.insert(OPTION_LINK_LOCAL.to_owned(), local.join(","));
+        }
+    }
+    options
+}
+
+/// Six bytes. The lowest bit of the first one would make it the address of a group.
+fn is_mac(text: &str) -> bool {
+    let byte = |part: &str| u8::from_str_radix(part, 16).ok().filter(|_| part.len() == 2);
+    let bytes: Option<Vec<u8>> = text.split(':').map(byte).collect();
+    matches!(bytes.as_deref(), Some([first, _, _, _, _, _]) if first.is_multiple_of(2))
+}
+
+/// The address in a text, if it is a link-local one.
+pub fn link_local(text: &str) -> Option<IpAddr> {
+    text.parse::<IpAddr>().ok().filter(|ip| match ip {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    })
+}
+
+/// Whether the container has a MAC address or a link-local address of the user's choice.
+pub fn has_link_address(networks: &[NetworkAttachmentConfig]) -> bool {
+    let mut options = networks.iter().flat_map(|network| network.driver_opts.keys());
+    options.any(|name| name == OPTION_MAC || name == OPTION_LINK_LOCAL)
 }
 
 /// The names that `links` of other services give this one. Everybody in the network may use them.

@@ -1,6 +1,7 @@
 //! How many tasks a service has, where they run, when they start again, and how they are replaced.
 
 use super::container::nanos;
+use super::network::has_link_address;
 use super::{Notes, Subject, front};
 use crate::model::{
     Deploy, DeployMode, FailureAction as OnFailure, MountKind, Order, PortMode, Resource, Restart,
@@ -31,7 +32,9 @@ pub fn apply(subject: &Subject<'_>, spec: &mut ServiceSpec, notes: &mut Notes) {
     spec.mode = mode(subject, &deploy, notes);
     front::check(subject, spec, notes);
     if !spec.mode.is_job() {
-        let is_alone = !may_overlap(subject) || is_singleton(spec) == Ok(true);
+        let is_alone = !may_overlap(subject)
+            || has_link_address(&spec.task_template.networks)
+            || is_singleton(spec) == Ok(true);
         let usual = if is_alone { UpdateOrder::StopFirst } else { UpdateOrder::StartFirst };
         spec.update_config = Some(update(subject, deploy.update_config.as_ref(), usual));
         spec.rollback_config = Some(UpdateConfig {

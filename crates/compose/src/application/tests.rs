@@ -247,6 +247,22 @@ fn what_other_nodes_lack_is_said_before() {
     );
     let pinned = "deploy: {placement: {constraints: [node.hostname == one]}}, volumes: ['./conf:/conf']";
     assert!(made(pinned, &facts).is_ok());
+    for outside in ["../shared", "/srv/data", "/usr/../srv", "/etc/shop"] {
+        let why = made(&format!("volumes: ['{outside}:/d']"), &facts).expect_err("a refusal");
+        assert!(why.contains("may be missing on other nodes"), "{why}");
+    }
+    let everywhere =
+        made("deploy: {mode: global}, volumes: ['/srv/data:/d']", &facts).expect("an application");
+    assert!(everywhere.ignored.iter().any(|remark| remark.text.contains("needs /srv/data")));
+    let told = |node: &str| {
+        let facts = Facts { this_node: vec![node.to_owned()], ..facts.clone() };
+        made(pinned, &facts)
+            .expect("an application")
+            .ignored
+            .iter()
+            .any(|remark| remark.text.contains("runs on one"))
+    };
+    assert!(told("other") && !told("one"));
     assert!(made("volumes: ['/etc/localtime:/etc/localtime:ro']", &facts).is_ok());
 }
 

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use gantry_cluster::executor::TaskContext;
-use gantry_compose::application::LABEL_HASH;
+use gantry_compose::application::{LABEL_HASH, OPTION_LINK_LOCAL, OPTION_MAC, link_local};
 use gantry_engine::CreateRequest;
 use gantry_model::container::{
     ContainerMount, Dns, HostAddress, HostPort, InvalidHostAddress, LabelOptions, Log, Mount, MountSource,
@@ -401,11 +401,17 @@ fn places(
             // The managers give no addresses in networks that only the node knows.
             let asked = options.map(|asked| &asked.addresses).filter(|_| attachment.addresses.is_empty());
             let given = attachment.addresses.iter().chain(asked.into_iter().flatten());
+            let mut options = options.map(|asked| asked.driver_opts.clone()).unwrap_or_default();
+            // Where the managers give the address, other nodes expect the MAC address that follows from it.
+            let mac = attachment.addresses.is_empty().then(|| options.remove(OPTION_MAC)).flatten();
+            let local = options.remove(OPTION_LINK_LOCAL).unwrap_or_default();
             let wanted = EndpointSpec {
+                mac,
+                link_local: local.split(',').filter_map(link_local).collect(),
                 addresses: given.filter_map(|cidr| cidr.split('/').next()?.parse().ok()).collect(),
                 aliases: attachment.aliases.clone(),
                 priority,
-                options: options.map(|asked| asked.driver_opts.clone()).unwrap_or_default(),
+                options,
                 ..EndpointSpec::default()
             };
             (known_here(&attachment.network_id).to_owned(), wanted)

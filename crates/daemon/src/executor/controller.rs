@@ -11,16 +11,20 @@ use futures_util::stream::FuturesUnordered;
 use gantry_cluster::executor::{
     Adopted, ImageSource, TaskContext, TaskController, TaskError, TaskExit, async_trait,
 };
+use gantry_compose::application::LABEL_PROJECT;
 use gantry_engine::{
     ContainerView, CreateRequest, Engine, ErrorKind, HealthStatus, RemoveOptions, WaitCondition,
 };
+use gantry_model::container::MountSource;
 use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, Port};
+use gantry_model::digest::Digest;
 use gantry_model::function::Function;
 use gantry_model::overlay::Transport;
-use gantry_model::service::{ContainerSpec, Hooks, RestartCondition};
+use gantry_model::service::{ContainerSpec, Hooks, PullPolicy, RestartCondition};
 use gantry_model::task::TaskContainerStatus;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -41,10 +45,25 @@ impl Images {
             let pulled = self.puller.ensure(&spec.image, policy, spec.pull_auth.as_ref()).await;
             return pulled.map_err(TaskError);
         }
-        let fetch = |layers| self.source.fetch(&spec.image_id, &spec.image, layers);
-        self.puller.ensure_local(&spec.image_id, fetch).await.map_err(|why| {
-            TaskError(format!("image {} is not on this node, nor on a manager: {why}", spec.image))
-        })
+        self.fetch(&spec.image_id, &spec.image).await
+    }
+
+    /// The same for an image that its container mounts. An id stands for one that only a manager can give.
+    async fn ensure_mounted(&self, image: &str, spec: &ContainerSpec) -> Result<(), TaskError> {
+        if Digest::parse(image).is_ok() {
+            return self.fetch(image, "").await;
+        }
+        let policy =
+            spec.pull_policy.filter(|policy| *policy == PullPolicy::Never).unwrap_or(PullPolicy::Missing);
+        // The service's credentials are for the registry of its own image.
+        self.puller.ensure(image, policy, None).await.map_err(TaskError)
+    }
+
+    /// Gets an image from a manager's node, unless it is here. It gets the name, if that is not empty.
+    async fn fetch(&self, id: &str, name: &str) -> Result<(), TaskError> {
+        let fetched = self.puller.ensure_local(id, |layers| self.source.fetch(id, name, layers)).await;
+        let name = if name.is_empty() { id } else { name };
+        fetched.map_err(|why| TaskError(format!("image {name} is not on this node, nor on a manager: {why}")))
     }
 }
 
@@ -161,7 +180,13 @@ impl Controller {
         let name = container::container_name(&self.context);
         let Ok(holder) = self.engine.containers.get(&name) else { return Ok(()) };
         let label = |key: &str| holder.spec.program.labels.get(key).map(String::as_str);
-        if holder.name != name || label(LABEL_SERVICE_NAME) != Some(self.context.task.service_name.as_str()) {
+        let project = self.spec().and_then(|spec| spec.labels.get(LABEL_PROJECT)).map(String::as_str);
+        // Another service of the application has had the name before.
+        let is_past = holder.state.status == ContainerStatus::Exited
+            && label(LABEL_TASK_NAME).is_some()
+            && project.is_some_and(|project| label(LABEL_PROJECT) == Some(project));
+        let is_own = label(LABEL_SERVICE_NAME) == Some(self.context.task.service_name.as_str());
+        if holder.name != name || !(is_own || is_past) {
             // If it is the name of somebody else's container, the engine refuses it.
             return Ok(());
         }
@@ -186,6 +211,8 @@ impl Controller {
             other.id != view.id
                 && other.state.status == ContainerStatus::Running
                 && task(other).starts_with(&slot)
+                // A successor with another name keeps that.
+                && other.name == task(other)
         };
         let Some(other) = self.engine.containers.list().into_iter().find(serves) else { return };
         for (id, name) in [(&view.id, &own), (&other.id, &name)] {
@@ -338,10 +365,15 @@ impl Controller {
         }
     }
 
+    /// Whether no other task takes its place when it ends.
+    fn runs_once(&self) -> bool {
+        let policy = self.context.task.spec.restart_policy.as_ref();
+        policy.and_then(|policy| policy.condition) == Some(RestartCondition::Never)
+    }
+
     /// Returns when the container becomes unhealthy. One that would not be replaced is left alone.
     async fn unhealthy(&self, id: &str) -> ContainerView {
-        let policy = self.context.task.spec.restart_policy.as_ref();
-        if policy.and_then(|policy| policy.condition) == Some(RestartCondition::Never) {
+        if self.runs_once() {
             return std::future::pending().await;
         }
         let Ok(mut changes) = self.changes(id) else { return std::future::pending().await };
@@ -378,6 +410,21 @@ impl Controller {
         Ok(())
     }
 
+    /// Takes no more connections from nodes that have not learned that the task was told to stop.
+    async fn leave_mesh(&self, view: &ContainerView) {
+        let endpoints = view.network.networks.values().filter_map(|membership| membership.endpoint.as_ref());
+        let addresses: Vec<IpAddr> =
+            endpoints.flat_map(|endpoint| &endpoint.addresses).map(|address| address.ip.address()).collect();
+        if addresses.is_empty() {
+            return;
+        }
+        let networks = Arc::clone(&self.own_networks.networks);
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || networks.close_in_mesh(&addresses)).await
+        {
+            tracing::warn!(error = TaskError::of(&error).0, "the mesh still leads to a task that is stopped");
+        }
+    }
+
     /// Takes no more calls, and waits for the open ones as long as the container may take to end.
     async fn close(&self, view: &ContainerView) {
         if let Some(server) = self.calls.lock().await.take() {
@@ -410,6 +457,11 @@ impl Controller {
         self.images.ensure(spec).await?;
         self.own_networks.ensure(&self.context.task).await?;
         let mut request = self.request()?;
+        for mount in &request.spec.mounts {
+            if let MountSource::Image { name, .. } = &mount.source {
+                self.images.ensure_mounted(name, spec).await?;
+            }
+        }
         if self.function()?.is_some() {
             request = functions::host(request);
         }
@@ -495,20 +547,37 @@ impl Controller {
     }
 
     async fn serving(&self, id: &str) -> Result<(), TaskError> {
-        self.healthy(id).await?;
-        match self.spec() {
-            Some(spec) if self.needed()?.state.health.is_none() => self.listening(&spec.ready_ports).await,
-            _ => Ok(()),
-        }
+        let served = async {
+            self.healthy(id).await?;
+            match self.spec() {
+                Some(spec) if self.needed()?.state.health.is_none() => {
+                    self.listening(&spec.ready_ports).await
+                }
+                _ => Ok(()),
+            }
+        };
+        served.await.or_else(|error| if self.is_done() { Ok(()) } else { Err(error) })
+    }
+
+    /// Whether the program has done its work before it could count as running. That is no failure if it has no ports, and either
+    /// runs only once or has no health check.
+    fn is_done(&self) -> bool {
+        let (Some(view), Some(spec)) = (self.view(), self.spec()) else { return false };
+        view.state.status == ContainerStatus::Exited
+            && view.state.exit_code == 0
+            && view.state.error.is_empty()
+            && !self.engine.containers.was_stopped(view.id.as_str())
+            && spec.ready_ports.is_empty()
+            && (self.runs_once() || view.state.health.is_none())
     }
 }
 
 /// Why a container that should run has ended.
 fn ended(view: &ContainerView) -> TaskError {
-    if view.state.error.is_empty() {
-        TaskError(format!("task: non-zero exit ({})", view.state.exit_code))
-    } else {
-        TaskError(view.state.error.clone())
+    match (view.state.error.as_str(), view.state.exit_code) {
+        ("", 0) => TaskError("task: the program ended before it was ready".to_owned()),
+        ("", code) => TaskError(format!("task: non-zero exit ({code})")),
+        (error, _) => TaskError(error.to_owned()),
     }
 }
 
@@ -561,6 +630,7 @@ impl TaskController for Controller {
             // Its twin on another node lives on, so this one must not say goodbye. If this fails, the stop below says why.
             drop(self.engine.containers.kill(view.id.as_str(), None).await);
         }
+        self.leave_mesh(&view).await;
         self.close(&view).await;
         handover::withdraw(&self.engine, &view).await;
         if let Some(hooks) = self.hooks().filter(|hooks| !hooks.pre_stop.is_empty())

@@ -20,6 +20,8 @@ pub struct Description {
     pub labels: Vec<String>,
     /// The generic resources that the settings name.
     pub resources: Vec<GenericResource>,
+    /// Where it serves its API and its panel.
+    pub addresses: Vec<String>,
 }
 
 impl Description {
@@ -53,6 +55,7 @@ impl Description {
                 devices,
                 knows_jobs: true,
                 knows_handover: true,
+                addresses: self.addresses.clone(),
             },
             tls_info: TlsInfo::default(),
         }

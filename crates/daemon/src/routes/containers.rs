@@ -76,8 +76,13 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
             item.host_config.annotations.clear();
         }
         if call.query.flag("size") {
-            let size = daemon.engine.containers.size(container.id.as_str()).await?;
-            (item.size_rw, item.size_root_fs) = (Some(size.rw), Some(size.root_fs));
+            // One container that has gone, or whose files can't be counted, must not fail the list.
+            match daemon.engine.containers.size(container.id.as_str()).await {
+                Ok(size) => (item.size_rw, item.size_root_fs) = (Some(size.rw), Some(size.root_fs)),
+                Err(error) => {
+                    tracing::warn!(container = container.name, error = error.whole(), "count its size")
+                }
+            }
         }
         answer.push(item);
     }

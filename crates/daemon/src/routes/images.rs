@@ -336,8 +336,11 @@ fn images_of_jobs(images: &Store, state: &gantry_planner::State) -> BTreeSet<Ima
         .jobs()
         .iter()
         .filter_map(|job| state.service(&job.id)?.spec.task_template.container_spec.as_ref());
-    let names: BTreeSet<&String> =
-        jobs.map(|job| if job.image_id.is_empty() { &job.image } else { &job.image_id }).collect();
+    let names: BTreeSet<&str> = jobs
+        .flat_map(|job| {
+            job.mounted_images().chain([if job.image_id.is_empty() { &*job.image } else { &job.image_id }])
+        })
+        .collect();
     names.into_iter().filter_map(|name| images.resolve(name).ok()).collect()
 }
 

@@ -58,6 +58,13 @@ async fn inspect(daemon: Shared, Pinned(id): Pinned) -> Reply {
 
 async fn create(daemon: Shared, actor: Actor, Json(mut spec): Json<DataSpec>) -> Reply {
     admission::data(&actor, Kind::Secret, &mut spec, None)?;
+    check_certificate(&spec)?;
+    let id = daemon.cluster.create_secret(spec).await?;
+    stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
+}
+
+/// Refuses a secret that is labelled as a certificate, and is none.
+pub(super) fn check_certificate(spec: &DataSpec) -> Result<(), ApiError> {
     if spec.labels.contains_key(CERTIFICATE_LABEL) {
         let pem = STANDARD.decode(&spec.data).unwrap_or_default();
         gantry_router::check_certificate(&pem).map_err(|why| {
@@ -67,8 +74,7 @@ async fn create(daemon: Shared, actor: Actor, Json(mut spec): Json<DataSpec>) ->
             ))
         })?;
     }
-    let id = daemon.cluster.create_secret(spec).await?;
-    stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
+    Ok(())
 }
 
 async fn update(

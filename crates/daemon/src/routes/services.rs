@@ -1,7 +1,10 @@
 //! The endpoints below `/services`.
 
+mod claims;
 mod foreign;
 mod ports;
+mod rehearsal;
+mod trial;
 
 use super::swarm::version;
 use super::tasks::log_stream;
@@ -34,6 +37,8 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/services/{id}", get(inspect).delete(remove))
         .route("/services/{id}/update", post(update))
         .route("/services/{id}/logs", get(logs))
+        .route("/gantry/services/check", post(rehearsal::check))
+        .route("/gantry/tasks/check", post(trial::answer))
         .route("/gantry/settled", post(settled))
 }
 
@@ -162,6 +167,7 @@ fn front_complaints(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
         key.starts_with("gantry.")
             && !key.starts_with("gantry.http.")
             && !key.starts_with(front::SCALE_PREFIX)
+            && *key != gantry_compose::application::LABEL_SCALE
             && !function::is_label(key)
             && !gantry_model::handover::is_label(key)
             && !key.starts_with(job::PREFIX)
@@ -184,7 +190,7 @@ pub(super) fn made_up_name(attempt: u32) -> Result<String, ApiError> {
 /// Reports mistakes in the general options now. Otherwise the user would only see a task that can never start.
 fn check_host(daemon: &Daemon, spec: &ServiceSpec) -> Result<(), ApiError> {
     let container = spec.task_template.container_spec.as_ref();
-    container.and_then(|container| container.host.as_ref()).map(host_options).transpose()?;
+    container.and_then(|container| container.host.as_deref()).map(host_options).transpose()?;
     if let Some(LogDriver { name, options }) = spec.task_template.log_driver.clone() {
         gantry_engine::check_log_options(&Log { driver: name, options }, daemon.engine.config())?;
     }

@@ -26,6 +26,8 @@ use std::sync::Arc;
 
 /// How many random names are tried before the container is named after its id.
 const NAME_ATTEMPTS: u32 = 200;
+/// The user's word for the limit of a container's own layer.
+pub(super) const DISK_LIMIT: &str = "--storage-opt size";
 
 impl Containers {
     /// Creates a container. It is durable when this returns.
@@ -112,12 +114,7 @@ impl Containers {
             record.rootfs = this.prepare_rootfs(&record)?;
             if let Some(bytes) = record.spec.disk_limit {
                 // overlayfs moves files from one to the other, which is possible only within a project.
-                crate::quota::limit(
-                    "--storage-opt size",
-                    &record.rootfs.upper,
-                    &[&record.rootfs.work],
-                    bytes,
-                )?;
+                crate::quota::limit(DISK_LIMIT, &record.rootfs.upper, &[&record.rootfs.work], bytes)?;
             }
             this.make_folders(&mut record, files)?;
             fill(&mut record)?;
@@ -213,9 +210,8 @@ impl Containers {
         Ok(ImageFor { id: image.id.to_string(), os: own.os, program, warning })
     }
 
-    /// Fills in the engine's defaults, so that inspect shows them.
+    /// Names other containers by their ids, and fills in the engine's defaults.
     pub(super) fn complete(&self, spec: &mut Spec, warnings: &mut Vec<String>) -> Result<()> {
-        let config = &self.context.config;
         // In the default bridge network, links work differently, even if the request names it by its id.
         if !spec.links.is_empty()
             && let NetworkMode::Named(name) = &mut spec.network
@@ -232,6 +228,12 @@ impl Containers {
         for other in joined.into_iter().flatten() {
             *other = self.named_in_request(other)?.id.to_string();
         }
+        self.fill_defaults(spec, warnings)
+    }
+
+    /// Fills in the engine's defaults, so that inspect shows them. Refuses what this engine does not offer.
+    pub(super) fn fill_defaults(&self, spec: &mut Spec, warnings: &mut Vec<String>) -> Result<()> {
+        let config = &self.context.config;
         spec.ipc.get_or_insert_with(|| config.default_ipc.clone());
         spec.cgroup_namespace = spec.cgroup_namespace.or(config.default_cgroup_namespace);
         // "No limit" is shown as null, but an update may have set it to 0.

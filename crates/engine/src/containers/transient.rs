@@ -37,6 +37,7 @@ pub struct Transient {
     /// Its input and output.
     pub attachment: Attachment,
     container: Arc<Container>,
+    cgroup: String,
 }
 
 impl Transient {
@@ -45,9 +46,12 @@ impl Transient {
         let life = self.container.life.subscribe();
         async move { Container::wait(life, &crate::container::Life::default(), WaitCondition::Removed).await }
     }
-}
 
-impl Transient {
+    /// Whether it has run into its `pids_limit`.
+    pub fn was_refused_a_fork(&self) -> bool {
+        crate::devices::cgroup(&self.cgroup).is_ok_and(|group| group.refused_forks() > 0)
+    }
+
     /// Kills it with all processes that it has started.
     pub fn kill(&self) {
         if let Some(run) = self.container.run()
@@ -135,7 +139,7 @@ impl Containers {
             });
         });
         let attachment = Attachment { tty, input: ends.input, output: ends.output };
-        Ok(Transient { attachment, container })
+        Ok(Transient { attachment, cgroup: self.cgroup_of(&container), container })
     }
 
     async fn launch_attached(

@@ -21,6 +21,11 @@ pub(crate) fn enter(config: &mut oci::Spec, shift: &Shift, path: PathBuf) {
     fit(config, &shift.gids);
 }
 
+/// Whether [`fit`] gives a kernel parameter another value.
+pub(crate) fn is_fitted(name: &str, value: &str) -> bool {
+    (name, value) == (PING, ALL_GROUPS)
+}
+
 /// Fits a configuration to a user namespace with these groups.
 fn fit(config: &mut oci::Spec, gids: &[IdRange]) {
     let linux = config.linux.get_or_insert_default();

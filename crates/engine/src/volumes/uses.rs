@@ -1,7 +1,7 @@
 //! The use of volumes by containers. A container refers to its volumes from its creation to its removal, and has them mounted
 //! while it runs.
 
-use super::{Users, Volumes, fill, lock, named};
+use super::{Users, Volumes, check_agrees, fill, lock, named};
 use crate::context::random_id;
 use crate::error::{ErrorKind, Result, parameter};
 use crate::events::Event;
@@ -32,6 +32,21 @@ impl Volumes {
             containers.remove(container);
             !containers.is_empty()
         });
+    }
+
+    /// Refuses the volumes among these mounts that could not be made or used.
+    pub(crate) fn check_mounts(&self, mounts: &[ContainerMount]) -> Result<()> {
+        for mount in mounts {
+            let Source::Volume { name, driver, options, labels, .. } = &mount.source else { continue };
+            let (driver, options) = (driver.clone(), options.clone());
+            let mut request =
+                VolumeRequest { name: Some(name.clone()), driver, options, ..Default::default() };
+            self.check(&mut request)?;
+            let Some(known) = self.known(name) else { continue };
+            crate::same::check("volume", name, &known.labels, labels)?;
+            check_agrees(&known, &request)?;
+        }
+        Ok(())
     }
 
     /// Creates the volumes that a new container names, and fills empty ones from its image. Writes the

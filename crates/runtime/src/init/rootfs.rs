@@ -359,15 +359,9 @@ fn mount_name(mount: &PlannedMount) -> &str {
 }
 
 fn parameters<'a>(mount: &'a PlannedMount, label: Option<&'a str>) -> Vec<Parameter<'a>> {
-    let options = &mount.options;
-    let superblock = options.superblock.iter().map(|word| Parameter::Flag(word));
-    let own = options.parameters.iter().map(|word| match word.split_once('=') {
-        Some((key, value)) => Parameter::Value(key, value),
-        None => Parameter::Flag(word.as_str()),
-    });
     // Files of these types get their labels from the policy (selinux(8)), as in runc.
     let label = label.filter(|_| !matches!(mount.kind.as_str(), "proc" | "sysfs" | "mqueue"));
-    superblock.chain(own).chain(label.map(|label| Parameter::Value("context", label))).collect()
+    mount.options.for_file_system().chain(label.map(|label| Parameter::Value("context", label))).collect()
 }
 
 fn is_denied(error: &MountError) -> bool {

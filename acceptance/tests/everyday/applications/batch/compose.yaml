@@ -1,6 +1,6 @@
 name: batch
 services:
-  redis: {image: "redis:7", healthcheck: {test: redis-cli ping, interval: 500ms}}
+  redis: {image: "redis:7", healthcheck: {test: redis-cli ping, interval: 500ms, retries: 60}}
   fill:
     image: redis:7
     command: sh -c 'for i in 1 2 3 4 5 6; do redis-cli -h redis rpush todo $$i; done'

@@ -2,4 +2,4 @@ services:
   storage:
     image: redis:7
     command: !reset null
-    healthcheck: {test: redis-cli ping, interval: 500ms}
+    healthcheck: {test: redis-cli ping, interval: 500ms, retries: 60}

@@ -21,6 +21,7 @@ services:
     healthcheck:
       test: ["CMD", "redis-cli", "ping"]
       interval: 500ms
+      retries: 60
   web: &app
     build: .
     image: shop-app

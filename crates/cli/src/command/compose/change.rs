@@ -10,6 +10,7 @@ use crate::json::At;
 use gantry_compose::Project;
 use gantry_compose::application::{LABEL_HASH, LABEL_NEEDS};
 use gantry_model::digest::Digest;
+use gantry_model::network::NetworkSpec;
 use gantry_model::service::{ContainerSpec, ServiceSpec};
 use serde::Serialize;
 use serde_json::Value;
@@ -21,7 +22,7 @@ const LABEL_FOLDER: &str = "com.docker.compose.project.working_dir";
 pub const LABEL_FILES: &str = "com.docker.compose.project.config_files";
 
 /// What a wanted object is, in a few letters.
-pub fn digest(wanted: &impl Serialize) -> String {
+fn digest(wanted: &impl Serialize) -> String {
     Digest::of(&serde_json::to_vec(wanted).unwrap_or_default()).hex()
 }
 
@@ -33,6 +34,11 @@ pub fn mark(key: &str, spec: &mut ServiceSpec, project: &Project) {
     let folder = project.folder.clone();
     let labels = [(LABEL_HASH, digest), (LABEL_FOLDER, folder), (LABEL_FILES, files), (LABEL_NEEDS, needs)];
     spec.labels.extend(labels.map(|(name, value)| (name.to_owned(), value)));
+}
+
+/// The same for a network.
+pub fn mark_network(network: &mut NetworkSpec) {
+    network.labels.insert(LABEL_HASH.to_owned(), digest(network));
 }
 
 /// Makes or changes a service. Returns whether there was anything to do.
@@ -48,10 +54,7 @@ pub async fn send(
     let auth = context.config()?.header_for(image.unwrap_or_default())?;
     let read = |known| Ok::<_, Error>((known, update::read_spec(known)?));
     let mut old = known.map(read).transpose()?;
-    // The managers do not change the mode of a service.
-    let is_other =
-        |old: &ServiceSpec| std::mem::discriminant(&old.mode) != std::mem::discriminant(&spec.mode);
-    if let Some((known, _)) = old.take_if(|(_, old)| is_other(old)) {
+    if let Some((known, _)) = old.take_if(|(_, old)| is_other_mode(old, &spec)) {
         context.client.act(Call::delete(format!("/services/{}", segment(known.text("ID"))))).await?;
     }
     let Some((known, old)) = old else {
@@ -75,10 +78,15 @@ pub async fn send(
     Ok(true)
 }
 
+/// Whether a service must be made anew. The managers do not change the mode of one.
+pub fn is_other_mode(old: &ServiceSpec, wanted: &ServiceSpec) -> bool {
+    std::mem::discriminant(&old.mode) != std::mem::discriminant(&wanted.mode)
+}
+
 /// Whether a service has what the files say.
 pub fn is_same(old: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     old.labels.get(LABEL_HASH) == wanted.labels.get(LABEL_HASH)
-        && old.mode == wanted.mode
+        && (old.mode, old.is_stopped()) == (wanted.mode, wanted.is_stopped())
         && essence(&as_asked(old, wanted)) == essence(wanted)
 }
 

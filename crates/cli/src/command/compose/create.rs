@@ -1,28 +1,36 @@
 //! `gantry compose create`: makes everything that an application needs, but runs no container. `gantry compose start` does.
 
 use super::deployment::Deployment;
-use super::stop::LABEL_SCALE;
-use super::up::{self, Course};
+use super::rollout::{self, Course};
+use super::stop::take_containers;
 use crate::context::Context;
 use crate::error::Result;
+use gantry_compose::application::LABEL_SCALE;
 use gantry_model::service::{ServiceMode, ServiceSpec};
 use std::collections::BTreeMap;
 
-/// Makes services without containers.
+/// Takes the containers away from services. A label keeps their number.
+pub fn without_containers(services: &mut BTreeMap<String, ServiceSpec>) {
+    services.retain(|key, spec| {
+        if spec.mode.is_job() {
+            eprintln!("service {key} runs as soon as it is made, so only `gantry up` makes it");
+            return false;
+        }
+        if let ServiceMode::Replicated { replicas } = spec.mode {
+            spec.labels.insert(LABEL_SCALE.to_owned(), replicas.to_string());
+        }
+        take_containers(spec);
+        true
+    });
+}
+
+/// Makes such services.
 pub async fn create(
     name: &str,
-    mut services: BTreeMap<String, ServiceSpec>,
+    services: &BTreeMap<String, ServiceSpec>,
     course: &Course,
     context: &Context,
 ) -> Result<()> {
-    services.retain(|key, spec| {
-        let ServiceMode::Replicated { replicas } = &mut spec.mode else {
-            eprintln!("service {key} has a container on each node, so only `gantry up` makes it");
-            return false;
-        };
-        spec.labels.insert(LABEL_SCALE.to_owned(), std::mem::take(replicas).to_string());
-        true
-    });
     let deployment = Deployment::at_once(services.keys().cloned());
-    up::deploy(name, deployment, &services, course, context).await.map(drop)
+    rollout::deploy(name, deployment, services, course, context).await.map(drop)
 }

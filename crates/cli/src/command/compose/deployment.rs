@@ -32,6 +32,8 @@ struct Step {
     needs: BTreeMap<String, Condition>,
     /// Those of them without which it can go on.
     optional: BTreeSet<String>,
+    /// Those of them that must be healthy. To have ended well is not enough.
+    checked: BTreeSet<String>,
     /// Services whose change restarts this one.
     follows: BTreeSet<String>,
     is_sent: bool,
@@ -49,8 +51,10 @@ pub struct Failure {
 }
 
 impl Deployment {
-    /// The deployment of these services. What is not among them is there already.
+    /// The deployment of these services. What is not among them is there already, and so is what a provider makes.
     pub fn new(services: &BTreeMap<String, Service>) -> Deployment {
+        let services: BTreeMap<&String, &Service> =
+            services.iter().filter(|(_, service)| service.provider.is_none()).collect();
         // Who starts again with another one waits until its update is over.
         let until = |on: &Dependency| match on.condition {
             Condition::Started if on.restart => Condition::Healthy,
@@ -65,12 +69,17 @@ impl Deployment {
                     .filter(|(_, on)| on.required == Need::Optional)
                     .map(|(name, _)| name.clone())
                     .collect(),
+                checked: on
+                    .clone()
+                    .filter(|(_, on)| on.condition == Condition::Healthy)
+                    .map(|(name, _)| name.clone())
+                    .collect(),
                 follows: on.filter(|(_, on)| on.restart).map(|(name, _)| name.clone()).collect(),
                 is_sent: false,
             }
         };
         Deployment {
-            services: services.iter().map(|(name, service)| (name.clone(), step(service))).collect(),
+            services: services.iter().map(|(name, service)| ((*name).clone(), step(service))).collect(),
         }
     }
 
@@ -102,6 +111,22 @@ impl Deployment {
         self.services.keys()
     }
 
+    /// All services, each after those that it needs.
+    pub fn order(&self) -> Vec<&String> {
+        let (mut order, mut placed) = (Vec::new(), BTreeSet::new());
+        loop {
+            let is_due = |(name, step): &(&String, &Step)| {
+                !placed.contains(*name) && step.needs.keys().all(|needed| placed.contains(needed))
+            };
+            let due: Vec<&String> = self.services.iter().filter(is_due).map(|(name, _)| name).collect();
+            if due.is_empty() {
+                return order;
+            }
+            placed.extend(due.iter().copied());
+            order.extend(due);
+        }
+    }
+
     /// The services whose turn it is. They count as sent.
     pub fn next(&mut self, seen: &BTreeMap<String, Seen>) -> Vec<String> {
         let is_met = |name: &String, condition: &Condition| {
@@ -111,7 +136,11 @@ impl Deployment {
         let lost = self.lost(seen);
         let goes_without = |step: &Step, name: &String| step.optional.contains(name) && lost.contains(name);
         let is_due = |step: &Step| {
-            !step.is_sent && step.needs.iter().all(|(name, on)| is_met(name, on) || goes_without(step, name))
+            !step.is_sent
+                && step.needs.iter().all(|(name, on)| {
+                    (is_met(name, on) && !(step.checked.contains(name) && lost.contains(name)))
+                        || goes_without(step, name)
+                })
         };
         let due: Vec<String> =
             self.services.iter().filter(|(_, step)| is_due(step)).map(|(name, _)| name.clone()).collect();
@@ -151,7 +180,18 @@ impl Deployment {
                 let why = "somebody has removed it".to_owned();
                 return Some(Failure { service: name.clone(), why, task: String::new() });
             };
-            Some(Failure { service: name.clone(), why: state.failure()?, task: state.task.clone() })
+            let ended = || {
+                let mut waiting =
+                    self.services.iter().filter(|(_, step)| !step.is_sent && step.checked.contains(name));
+                let (other, _) =
+                    waiting.next().filter(|_| state.ended > 0 && state.running == 0 && state.is_settled())?;
+                Some(format!("it has ended, and {other} waits until it is healthy"))
+            };
+            Some(Failure {
+                service: name.clone(),
+                why: state.failure().or_else(ended)?,
+                task: state.task.clone(),
+            })
         };
         sent.filter_map(failure).collect()
     }
@@ -260,6 +300,15 @@ mod tests {
             ["web"],
             "nobody waits for what is gone"
         );
+    }
+
+    #[test]
+    fn a_service_that_has_ended_is_not_healthy() {
+        let mut shop = shop();
+        shop.next(&BTreeMap::new());
+        let known = BTreeMap::from([seen("db", 0, 0, 1)]);
+        assert!(shop.next(&known).is_empty() && shop.is_over(&known));
+        assert_eq!(shop.failures(&known)[0].why, "it has ended, and migrate waits until it is healthy");
     }
 
     #[test]

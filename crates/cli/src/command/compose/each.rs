@@ -202,7 +202,7 @@ pub async fn unpause(arguments: Services, files: Files, context: &Context) -> Re
 /// Sends a signal to containers.
 pub async fn kill(arguments: Kill, files: Files, context: &Context) -> Result<()> {
     if arguments.remove_orphans {
-        tidy::orphans(&project::read(files.clone(), Vec::new(), context).await?, true, context).await?;
+        tidy::remove_orphans(&project::read(files.clone(), Vec::new(), context).await?, context).await?;
     }
     for (_, container) in containers::of_services(files, &arguments.services, context).await? {
         kill::run(parse(vec![format!("--signal={}", arguments.signal), container.id])?, &container.node)

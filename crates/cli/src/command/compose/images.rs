@@ -8,8 +8,8 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::At;
 use crate::progress::{self, Show};
-use gantry_compose::application::Image;
-use gantry_compose::model::PullPolicy;
+use gantry_compose::application::{Facts, Image};
+use gantry_compose::model::{MountKind, PullPolicy};
 use gantry_compose::{Project, Service};
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
@@ -92,21 +92,63 @@ pub async fn find(project: &Project, wishes: &Wishes, context: &Context) -> Resu
     Ok(images)
 }
 
-/// The images that this node has, by service, and what `up` would do about the others, by their names.
+/// The images that services mount, each with the key of such a service.
+pub fn mounted(project: &Project) -> BTreeMap<&String, &String> {
+    let services = project.services.iter();
+    let mounts = services.flat_map(|(key, service)| service.volumes.iter().map(move |mount| (key, mount)));
+    mounts
+        .filter(|(_, mount)| mount.kind == MountKind::Image)
+        .map(|(key, mount)| (&mount.source, key))
+        .collect()
+}
+
+/// Finds those images, by their names. They are pulled only if they are missing, because a service may have built them.
+pub async fn find_mounted(
+    project: &Project,
+    wishes: &Wishes,
+    context: &Context,
+) -> Result<BTreeMap<String, Image>> {
+    let mut images = BTreeMap::new();
+    for (name, key) in mounted(project) {
+        let policy = wishes.pull.clone().or_else(|| project.services.get(key)?.when_pulled());
+        let wishes = Wishes { pull: policy.filter(|policy| *policy == PullPolicy::Never), ..*wishes };
+        let found = one(project, key, &Service::default(), name, &wishes, context).await?;
+        images.insert(name.clone(), to_mount(name, &found, context)?);
+    }
+    Ok(images)
+}
+
+/// A service has credentials only for its own image. So nodes get a mounted one that may need some from a manager, by its id.
+fn to_mount(name: &str, found: &Value, context: &Context) -> Result<Image> {
+    let mut image = image(name, found);
+    if context.config()?.header_for(name)?.is_some() {
+        found.text("Id").clone_into(&mut image.id);
+    }
+    Ok(image)
+}
+
+/// Notes the images that this node has. Returns what `up` would do about the others, by their names.
 pub async fn present(
     project: &Project,
+    facts: &mut Facts,
     context: &Context,
-) -> Result<(BTreeMap<String, Image>, BTreeMap<String, &'static str>)> {
-    let (mut present, mut missing) = (BTreeMap::new(), BTreeMap::new());
+) -> Result<BTreeMap<String, &'static str>> {
+    let mut missing = BTreeMap::new();
+    for name in mounted(project).into_keys() {
+        match look(name, context).await? {
+            Some(found) => drop(facts.mounted.insert(name.clone(), to_mount(name, &found, context)?)),
+            None => drop(missing.insert(name.clone(), "pull  ")),
+        }
+    }
     for (key, service) in project.services.iter().filter(|(_, service)| service.provider.is_none()) {
         let name = name(project, key);
         match look(&name, context).await? {
-            Some(found) => drop(present.insert(key.clone(), image(&name, &found))),
+            Some(found) => drop(facts.images.insert(key.clone(), image(&name, &found))),
             None if service.build.is_some() => drop(missing.insert(name, "build ")),
             None => drop(missing.insert(name, "pull  ")),
         }
     }
-    Ok((present, missing))
+    Ok(missing)
 }
 
 /// The services, each after those whose images its build uses.
@@ -176,9 +218,11 @@ async fn one(
         if let Some(found) = here.filter(|_| !is_due) {
             return Ok(found);
         }
+        let place = project.places.find(&format!("services.{key}.image"));
+        let key = format!("{}services.{key}", place.map(|place| format!("{place}: ")).unwrap_or_default());
         if !is_due {
             let why = "is not on this node, and pull_policy says never to pull it";
-            return Err(Error::invalid(format!("services.{key}: image {name} {why}")));
+            return Err(Error::invalid(format!("{key}: image {name} {why}")));
         }
         if policy != Some(PullPolicy::Always)
             && let Some(found) = fetch(name, &service.platform, wishes.hides_pulls(), context).await?
@@ -186,7 +230,7 @@ async fn one(
             return Ok(found);
         }
         let pulled = pull(name, &service.platform, wishes.hides_pulls(), context).await;
-        pulled.map_err(|error| error.about(&format!("services.{key}: pull {name}")))?;
+        pulled.map_err(|error| error.about(&format!("{key}: pull {name}")))?;
     }
     look(name, context).await?.ok_or_else(|| Error::Stream(format!("image {name} is gone again")))
 }

@@ -19,7 +19,7 @@ use gantry_compose::model::MountKind;
 use gantry_compose::{Host, Project, Unreadable, Variables};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::io::{Cursor, Read, Write};
+use std::io::{self, Cursor, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 use tempfile::TempDir;
@@ -91,10 +91,12 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
     let project = gantry_compose::load(&files.request(Vec::new())?, &recorder)?.project;
     let wishes = Wishes { quiet: arguments.quiet, ..Wishes::default() };
     images::find(&project, &wishes, context).await?;
+    let mounted = images::find_mounted(&project, &wishes, context).await?.into_keys();
     let output = arguments.output.unwrap_or_else(|| PathBuf::from(format!("{}.tar", project.name)));
     let mut packed = Vec::new();
     pack(&project, &recorder.0.into_inner(), &mut packed)?;
-    let names: BTreeSet<String> = project.services.keys().map(|key| images::name(&project, key)).collect();
+    let names: BTreeSet<String> =
+        project.services.keys().map(|key| images::name(&project, key)).chain(mounted).collect();
     let query = names.iter().fold(Query::new(), |query, name| query.set("names", name));
     let answer = context.client.send(Call::get("/images/get").query(query)).await?;
     let images = frames::reader(answer);
@@ -123,29 +125,48 @@ fn pack(project: &Project, read: &BTreeSet<String>, to: &mut Vec<u8>) -> Result<
     let configs = project.configs.values().map(|config| config.file.clone()).filter(|file| !file.is_empty());
     let mounts = project.services.values().flat_map(|service| &service.volumes);
     let mounts = mounts.filter(|mount| mount.kind == MountKind::Bind).map(|mount| mount.source.clone());
-    let hidden: BTreeSet<&String> = project.secrets.values().map(|secret| &secret.file).collect();
+    let secrets = project.secrets.values().map(|secret| PathBuf::from(&secret.file));
+    let hidden: Vec<PathBuf> = secrets.chain([folder.join(".env")]).flat_map(std::fs::canonicalize).collect();
     let all: BTreeSet<String> = read.iter().cloned().chain(configs).chain(mounts).collect();
-    for path in all.iter().filter(|path| !hidden.contains(path)) {
+    for path in &all {
         let Ok(inside) = Path::new(path).strip_prefix(folder) else {
             eprintln!("WARNING: {path} is outside the application's folder, and stays here");
             continue;
         };
-        if inside.as_os_str() == ".env" {
-            continue;
-        }
-        let place = Path::new(FOLDER).join(inside);
-        let added = match Path::new(path) {
-            source if source.is_dir() => archive.append_dir_all(place, source),
-            source if source.is_file() => archive.append_path_with_name(source, place),
-            // A folder that is made when it is mounted.
-            _ => Ok(()),
-        };
+        let added = add(&mut archive, Path::new(path), &Path::new(FOLDER).join(inside), &hidden);
         added.map_err(Error::io(format!("pack {path}")))?;
     }
     archive.finish().map_err(Error::io("pack the application"))?;
     drop(archive);
     // The end of an archive is two empty blocks. Here the images follow.
     to.truncate(to.len().saturating_sub(1024));
+    Ok(())
+}
+
+/// Packs a file or a folder. It leaves out what is among the `hidden` paths or below one, also if a link leads there.
+fn add(
+    archive: &mut tar::Builder<impl Write>,
+    source: &Path,
+    place: &Path,
+    hidden: &[PathBuf],
+) -> io::Result<()> {
+    // A folder that is missing is made when it is mounted.
+    let Ok(real) = source.canonicalize() else { return Ok(()) };
+    if hidden.iter().any(|hidden| real.starts_with(hidden)) || !(real.is_file() || real.is_dir()) {
+        return Ok(());
+    }
+    archive.append_path_with_name(source, place)?;
+    // A link to a folder above it would never end.
+    let leads_up = source
+        .parent()
+        .and_then(|above| above.canonicalize().ok())
+        .is_some_and(|above| above.starts_with(&real));
+    if real.is_dir() && !leads_up {
+        let names = source.read_dir()?.map(|entry| Ok(entry?.file_name()));
+        for name in names.collect::<io::Result<BTreeSet<_>>>()? {
+            add(archive, &source.join(&name), &place.join(&name), hidden)?;
+        }
+    }
     Ok(())
 }
 

@@ -1,9 +1,12 @@
 //! `--dry-run` of `gantry up` and `gantry down`: says what would change, and changes nothing.
 
-use super::change::{essence, is_same, mark};
+use super::change::{essence, is_same, mark, mark_network};
 use super::containers::Nodes;
-use super::images;
+use super::deployment::Deployment;
 use super::project::{self, key};
+use super::rehearsal::rehearse;
+use super::rollout::Course;
+use super::{images, provider, tidy};
 use crate::client::{Call, Query, segment};
 use crate::command::service::update::read_spec;
 use crate::context::Context;
@@ -18,25 +21,47 @@ use std::collections::{BTreeMap, BTreeSet};
 /// So many changes of a service are named.
 const NAMED: usize = 12;
 
-/// Prints a line for each thing that `up` would make, change or leave alone.
-pub async fn run(project: &mut Project, context: &Context) -> Result<()> {
+/// Prints a line for each thing that `up` would make, change or leave alone. Fails if `up` would be refused. `narrow`
+/// leaves out what it would not touch of the services that there are.
+pub async fn run(
+    project: &mut Project,
+    course: &Course,
+    removes_orphans: bool,
+    narrow: impl Fn(&mut Application, &[Value]),
+    context: &Context,
+) -> Result<()> {
     project::add_credentials(project, context)?;
     let mut facts = project::facts(project, context).await?;
-    let (present, missing) = images::present(project, context).await?;
-    facts.images = present;
+    let missing = images::present(project, &mut facts, context).await?;
     let known = format!("/configs/{}", segment(&data_name(&project.name, "key")));
     if let Ok(config) = context.client.get::<Value>(known).await {
         config.text("Spec.Data").clone_into(&mut facts.key);
     }
+    // A node that is in no cluster has no services yet.
+    let services = project::services(&project.name, context).await.unwrap_or_default();
+    let provided: Vec<&String> =
+        project.services.iter().filter(|(_, one)| one.provider.is_some()).map(|(key, _)| key).collect();
+    let project = &*provider::as_before(project, &services)?;
     let mut wanted = application(project, &facts)?;
     wanted.ignored.iter().for_each(|remark| eprintln!("WARNING: {remark}"));
-    wanted.services.iter_mut().for_each(|(key, spec)| mark(key, spec, project));
+    for (key, spec) in &mut wanted.services {
+        // One that is yet to be built may have no name in the files.
+        let unnamed =
+            spec.task_template.container_spec.iter_mut().filter(|container| container.image.is_empty());
+        unnamed.for_each(|container| container.image = images::name(project, key));
+        mark(key, spec, project);
+    }
+    let removed = tidy::lost(project, &services, removes_orphans);
+    project::check_free(&project.name, context).await?;
+    tidy::check_external(project, context).await?;
+    wanted.networks.iter_mut().for_each(mark_network);
+    narrow(&mut wanted, &services);
+    rehearse(&wanted, &Deployment::new(&project.services), &services, &removed, course, context).await?;
     for (name, what) in &missing {
         println!("{what} image {name}");
     }
+    provided.iter().for_each(|key| println!("call   the provider of {key}"));
     things(&wanted, context).await;
-    // A node that is in no cluster has no services yet.
-    let services = project::services(&project.name, context).await.unwrap_or_default();
     let old: BTreeMap<&str, &Value> = services.iter().map(|service| (key(service), service)).collect();
     for (key, spec) in &wanted.services {
         let Some(known) = old.get(key.as_str()) else {
@@ -46,6 +71,7 @@ pub async fn run(project: &mut Project, context: &Context) -> Result<()> {
         let is_built = missing.contains_key(&images::name(project, key));
         let known = read_spec(known)?;
         match is_same(&known, spec) && !is_built {
+            true if course.forced.contains(key) => println!("update service {key}: new containers"),
             true => println!("keep   service {key}"),
             false => println!(
                 "update service {key}: {}",
@@ -53,8 +79,16 @@ pub async fn run(project: &mut Project, context: &Context) -> Result<()> {
             ),
         }
     }
-    for lost in old.keys().filter(|key| !wanted.services.contains_key(**key)) {
-        println!("keep   service {lost}, which is not in the files; --remove-orphans removes it");
+    for (lost, service) in old.iter().filter(|(key, _)| !wanted.services.contains_key(**key)) {
+        match removed.iter().any(|name| name == service.text("Spec.Name")) {
+            true => println!("remove service {lost}"),
+            false if project.disabled.contains_key(*lost) || project.services.contains_key(*lost) => {
+                println!("keep   service {lost}")
+            }
+            false => {
+                println!("keep   service {lost}, which is not in the files; --remove-orphans removes it")
+            }
+        }
     }
     Ok(())
 }

@@ -132,6 +132,7 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
         node_networks,
         devices,
         has_other_nodes,
+        this_node: texts([info.at("Name"), info.at("Swarm.NodeID")].into_iter()),
         ..Facts::default()
     })
 }

@@ -2,9 +2,12 @@
 //! (<https://github.com/docker/compose/blob/main/docs/extension.md>).
 
 use crate::error::{Error, Result};
+use crate::json::At;
 use gantry_compose::Project;
 use gantry_compose::model::{Provider, Service};
 use serde::Deserialize;
+use serde_json::Value;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -53,17 +56,42 @@ struct Parameter {
 pub async fn provide(project: &mut Project, is_quiet: bool) -> Result<()> {
     while let Some((name, provider)) = next(&project.services) {
         let variables = call(&name, &provider, project, "up", is_quiet).await?;
-        project.services.remove(&name);
-        let prefix = name.to_uppercase();
-        for service in project.services.values_mut() {
-            if service.depends_on.remove(&name).is_some() {
-                let named =
-                    variables.iter().map(|(key, value)| (format!("{prefix}_{key}"), Some(value.clone())));
-                service.environment.extend(named);
-            }
-        }
+        hand_over(project, &name, |_, prefix| {
+            variables.iter().map(|(key, value)| (format!("{prefix}{key}"), value.clone())).collect()
+        });
     }
     Ok(())
+}
+
+/// The project as it would be after [`provide`], if the programs said what they said last time. None is called. `known` are
+/// the application's services.
+pub fn as_before<'p>(project: &'p Project, known: &[Value]) -> Result<Cow<'p, Project>> {
+    let mut project = Cow::Borrowed(project);
+    while let Some((name, provider)) = next(&project.services) {
+        program(&name, &provider, &project)?;
+        hand_over(project.to_mut(), &name, |service, prefix| {
+            let known = known.iter().filter(|known| super::project::key(known) == service);
+            let lines = known.flat_map(|known| known.list("Spec.TaskTemplate.ContainerSpec.Env"));
+            let pairs = lines
+                .filter_map(|line| line.as_str().filter(|line| line.starts_with(prefix))?.split_once('='));
+            pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+        });
+    }
+    Ok(project)
+}
+
+/// Takes a provided service out of the project. Each one that needs it gets variables. `variables` is given its key, and what
+/// their names begin with.
+fn hand_over(project: &mut Project, name: &str, variables: impl Fn(&str, &str) -> Vec<(String, String)>) {
+    project.services.remove(name);
+    let prefix = format!("{}_", name.to_uppercase());
+    for (key, service) in &mut project.services {
+        if service.depends_on.remove(name).is_some() {
+            service
+                .environment
+                .extend(variables(key, &prefix).into_iter().map(|(key, value)| (key, Some(value))));
+        }
+    }
 }
 
 /// Has all such services removed.
@@ -92,12 +120,7 @@ async fn call(
     act: &str,
     is_quiet: bool,
 ) -> Result<BTreeMap<String, String>> {
-    let program = find(&provider.kind).ok_or_else(|| {
-        Error::invalid(format!(
-            "services.{name}.provider.type: there is no program {:?}, and no plug-in docker-{0}",
-            provider.kind
-        ))
-    })?;
+    let program = program(name, provider, project)?;
     let start = |arguments: Vec<String>| {
         let mut command = Command::new(&program);
         command.args(["compose"].iter().map(|word| (*word).to_owned()).chain(arguments));
@@ -144,12 +167,16 @@ async fn call(
     if ended.success() { Ok(variables) } else { Err(failed(ended.to_string())) }
 }
 
-/// The program of this name: a plug-in of the command line, or else one of the path.
-fn find(kind: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
+/// The program of a service's provider: a plug-in of the command line, or else one of the path.
+fn program(name: &str, provider: &Provider, project: &Project) -> Result<PathBuf> {
+    let (kind, path) = (&provider.kind, std::env::var_os("PATH").unwrap_or_default());
     let programs =
         || std::env::split_paths(&path).map(|folder| folder.join(kind)).find(|program| program.is_file());
-    plugin(kind).or_else(programs)
+    plugin(kind).or_else(programs).ok_or_else(|| {
+        let key = format!("services.{name}.provider.type");
+        let place = project.places.find(&key).map(|place| format!("{place}: ")).unwrap_or_default();
+        Error::invalid(format!("{place}{key}: there is no program {kind:?}, and no plug-in docker-{kind}"))
+    })
 }
 
 /// A plug-in of Docker's command line.

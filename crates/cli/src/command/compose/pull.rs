@@ -99,8 +99,10 @@ pub async fn pull(arguments: Pull, files: Files, context: &Context) -> Result<()
     let is_quiet = arguments.quiet || files.is_quiet();
     let project = chosen(files, arguments.services, arguments.include_deps, context).await?;
     let pulled = project.services.iter().filter(|(_, service)| service.build.is_none());
-    let images: BTreeSet<(&String, &String)> =
-        pulled.map(|(_, service)| (&service.image, &service.platform)).collect();
+    let (own, any): (BTreeSet<String>, _) = (project.images().collect(), String::new());
+    let mounted = images::mounted(&project).into_keys().filter(|image| !own.contains(*image));
+    let pulled = pulled.map(|(_, service)| (&service.image, &service.platform));
+    let images: BTreeSet<(&String, &String)> = pulled.chain(mounted.map(|image| (image, &any))).collect();
     let images = images.into_iter().filter(|(image, _)| !image.is_empty());
     let is_enough = arguments.policy.as_deref() == Some("missing");
     let pull = async |(image, platform): (&String, &String)| {

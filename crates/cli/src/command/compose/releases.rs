@@ -3,8 +3,9 @@
 
 use super::change::is_same;
 use super::deployment::Deployment;
-use super::up::{self, Course};
-use super::{Files, images, project, tidy};
+use super::rehearsal::rehearse;
+use super::rollout::{self, Course};
+use super::{Files, images, ports, project, tidy};
 use crate::client::{Call, Query, image_path, segment};
 use crate::command::service::update;
 use crate::context::Context;
@@ -15,10 +16,10 @@ use crate::units;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use gantry_compose::application::{LABEL_STACK, data_name};
+use gantry_compose::application::{Application, LABEL_STACK, data_name};
 use gantry_model::reference::Reference;
 use gantry_model::secret::DataSpec;
-use gantry_model::service::ServiceSpec;
+use gantry_model::service::{ContainerSpec, ServiceSpec};
 use gantry_rights::api::Verdict;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -75,7 +76,7 @@ impl Release {
     /// The names by which this node keeps images that no registry has, each with its id.
     fn images(&self) -> BTreeMap<String, &str> {
         let containers = self.services.values().filter_map(|spec| spec.task_template.container_spec.as_ref());
-        let kept = containers.filter(|container| !container.image_id.is_empty());
+        let kept = containers.clone().filter(|container| !container.image_id.is_empty());
         let images = kept.filter_map(|container| {
             // Some files name images by their ids.
             let name = match container.image.strip_prefix("sha256:") {
@@ -85,7 +86,10 @@ impl Release {
             let name = format!("{name}:release-{}", self.number);
             Some((name, container.image_id.as_str()))
         });
-        images.collect()
+        let mounted = containers.flat_map(ContainerSpec::mounted_images).filter_map(|image| {
+            Some((format!("{}:release-{}", image.strip_prefix("sha256:")?.get(..12)?, self.number), image))
+        });
+        images.chain(mounted).collect()
     }
 }
 
@@ -248,6 +252,21 @@ async fn runs(release: &Release, name: &str, context: &Context) -> Result<bool> 
     Ok(services.len() == release.services.len() && services.iter().all(is_same))
 }
 
+/// The names of the services that a release does not have, and that have one of its ports.
+fn in_the_way(release: &Release, running: &[Value]) -> Vec<String> {
+    let ports = release.services.values().flat_map(ServiceSpec::ports);
+    let ports: BTreeSet<i64> = ports.map(|port| i64::from(port.published_port)).collect();
+    let has_port = |service: &&Value| {
+        service
+            .list("Endpoint.Ports")
+            .iter()
+            .map(|port| port.int("PublishedPort"))
+            .any(|port| port > 0 && ports.contains(&port))
+    };
+    let others = running.iter().filter(|service| !release.services.contains_key(project::key(service)));
+    others.filter(has_port).map(|service| service.text("Spec.Name").to_owned()).collect()
+}
+
 /// Makes an application what it was at a release. That becomes a new release.
 pub async fn back(arguments: Back, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
@@ -273,12 +292,29 @@ pub async fn back(arguments: Back, files: Files, context: &Context) -> Result<()
     };
     let course = Course { is_quiet: arguments.quiet, ..Course::default() };
     let deployment = Deployment::again(&chosen.services);
-    up::deploy(&name, deployment, &chosen.services, &course, context).await?;
+    let running = project::services(&name, context).await?;
+    let removed = in_the_way(chosen, &running);
+    let application = Application { services: chosen.services.clone(), ..Application::default() };
+    let moves = rehearse(&application, &deployment, &running, &removed, &course, context).await?;
+    moves.make(&name, context).await?;
+    tidy::remove_services(&removed, context).await?;
+    if !arguments.quiet {
+        eprintln!("{name} goes back to release {}", chosen.number);
+    }
+    let changed = rollout::deploy(&name, deployment, &chosen.services, &course, context).await?;
     let known: BTreeSet<String> = chosen.services.values().map(|spec| spec.name.clone()).collect();
     tidy::remove_others(&name, &known, context).await?;
     let origin =
         Origin { text: format!("release {}: {}", chosen.number, chosen.origin), has_made_file: false };
-    record(&name, &chosen.services, &origin, context).await?;
+    let number = record(&name, &chosen.services, &origin, context).await?;
+    if !arguments.quiet {
+        let names = running.iter().map(|service| service.text("Spec.Name").to_owned());
+        let gone: Vec<String> = names.filter(|name| !known.contains(name)).collect();
+        let again =
+            if number == chosen.number { String::new() } else { format!(", the same as {}", chosen.number) };
+        eprintln!("{name} runs as release {number}{again}: {}", rollout::summary(&changed, &running, &gone));
+        ports::tell(&name, context).await?;
+    }
     tidy::forget_old_data(&name, context).await
 }
 

@@ -1,8 +1,8 @@
 //! `gantry compose restart`: replaces the containers of services, one after the other, as an update does.
 
 use super::deployment::restarts_with;
-use super::stop::Which;
-use super::{Files, grace, project, up};
+use super::stop::{Which, give_containers};
+use super::{Files, grace, project, rollout};
 use crate::client::Query;
 use crate::command::service::update;
 use crate::context::Context;
@@ -47,11 +47,12 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     }
     for service in &chosen {
         let mut spec = update::read_spec(service)?;
+        give_containers(service, &mut spec);
         spec.task_template.force_update += 1;
         grace::give(service.text("ID"), arguments.timeout, context).await?;
         let query = Query::new().set("version", service.int("Version.Index")).set("registryAuthFrom", "spec");
         update::send(service.text("ID"), &spec, query, None, context).await?;
     }
     let keys = chosen.iter().map(|service| project::key(service).to_owned()).collect();
-    up::wait(&name, keys, is_quiet, context).await
+    rollout::wait(&name, keys, is_quiet, context).await
 }

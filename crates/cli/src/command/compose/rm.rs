@@ -6,6 +6,7 @@ use super::report::Report;
 use super::{Files, down, grace, project};
 use crate::client::{Call, segment};
 use crate::command::prompt;
+use crate::command::service::{converge::is_transient, update::read_spec};
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::At;
@@ -47,7 +48,11 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         let goes_on = |task: &&Value| !ENDED.contains(&task.text("Status.State"));
         let busy: Vec<&str> =
             tasks.list("").iter().filter(goes_on).map(|task| task.text("ServiceID")).collect();
-        chosen.retain(|service| !busy.contains(&service.text("ID")));
+        // A job has no container between its runs.
+        let rests = |service: &Value| {
+            !is_transient(service) || read_spec(service).is_ok_and(|spec| spec.is_stopped())
+        };
+        chosen.retain(|service| !busy.contains(&service.text("ID")) && rests(service));
     }
     let keys: Vec<&str> = chosen.iter().map(project::key).collect();
     if keys.is_empty() {

@@ -103,7 +103,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let is_quiet = arguments.quiet || files.is_quiet();
     let mut project = project::read(files.clone(), vec![service.clone()], context).await?;
     if arguments.remove_orphans {
-        tidy::orphans(&project::read(files.clone(), Vec::new(), context).await?, true, context).await?;
+        tidy::remove_orphans(&project::read(files.clone(), Vec::new(), context).await?, context).await?;
     }
     let needs: Vec<String> = project
         .services

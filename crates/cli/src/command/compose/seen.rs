@@ -2,7 +2,7 @@
 
 use crate::command::service::converge::{is_current, is_transient};
 use crate::json::At;
-use gantry_model::service::{RestartCondition, ServiceSpec};
+use gantry_model::service::{NOWHERE, RestartCondition, ServiceSpec};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -15,8 +15,8 @@ const ALIVE: [&str; 2] = ["starting", "running"];
 /// The state of a service with its present specification.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Whether each node has one container.
-    pub is_by_node: bool,
+    /// Whether each node that suits it shall have a container, and none has been given one.
+    pub is_nowhere: bool,
     /// Whether it is a job that gets its containers when a run is due.
     pub is_scheduled: bool,
     /// How many containers it shall have.
@@ -45,6 +45,8 @@ pub struct Seen {
     pub is_over: bool,
     /// Whether an update is under way.
     pub is_updating: bool,
+    /// Whether that update leads back to the old version.
+    pub is_returning: bool,
     /// How an update ended that did not succeed.
     pub verdict: Option<String>,
 }
@@ -53,7 +55,10 @@ impl Seen {
     /// Reads a service and its tasks.
     pub fn of(service: &Value, tasks: &[&Value]) -> Seen {
         let mode = service.at("Spec.Mode");
-        if is_transient(service) && mode.at("Replicated.Replicas").as_u64() != Some(0) {
+        let constraints = service.list("Spec.TaskTemplate.Placement.Constraints");
+        let replicas = mode.at("Replicated.Replicas").as_u64();
+        let is_stopped = replicas == Some(0) || constraints.iter().any(|constraint| constraint == NOWHERE);
+        if is_transient(service) && !is_stopped {
             return Seen { is_scheduled: true, ..Seen::default() };
         }
         let by_node = !mode.at("Global").is_null() || !mode.at("GlobalJob").is_null();
@@ -66,6 +71,12 @@ impl Seen {
                 *known = task;
             }
         }
+        // Such a node no longer suits the service, or is drained.
+        let is_left = |task: &Value| {
+            task.text("DesiredState") == "shutdown"
+                && matches!(task.text("Status.State"), "running" | "shutdown")
+        };
+        newest.retain(|_, task| !(by_node && is_left(task)));
         let failed = |task: &Value| matches!(task.text("Status.State"), "failed" | "rejected" | "orphaned");
         let is_in = |task: &Value, states: &[&str]| states.contains(&task.text("Status.State"));
         let leaves = |task: &Value| matches!(task.text("DesiredState"), "shutdown" | "remove");
@@ -75,9 +86,9 @@ impl Seen {
                 .filter(|task| is_in(task, states) && !(leaves(task) && is_in(task, &ALIVE)))
                 .count()
         };
-        let replicas = mode.at("Replicated.Replicas").as_u64();
         let total = mode.at("ReplicatedJob.TotalCompletions").as_u64();
         let wanted = match replicas.or(total) {
+            _ if is_stopped => 0,
             _ if by_node => newest.len().max(1),
             Some(number) => usize::try_from(number).unwrap_or(usize::MAX),
             None => 1,
@@ -89,7 +100,7 @@ impl Seen {
         let told = told.max_by_key(|task| task.text("Status.Timestamp"));
         let never = service.text("Spec.TaskTemplate.RestartPolicy.Condition") == "none";
         Seen {
-            is_by_node: by_node,
+            is_nowhere: by_node && wanted > 0 && newest.is_empty() && !is_updating,
             is_scheduled: false,
             wanted,
             started: count(&ALIVE),
@@ -107,6 +118,7 @@ impl Seen {
             lacks: lacks(service.at("Spec.TaskTemplate.ContainerSpec")),
             is_over: never && newest.values().any(|task| failed(task)),
             is_updating,
+            is_returning: service.text("UpdateStatus.State") == "rollback_started",
             verdict,
         }
     }
@@ -125,7 +137,7 @@ impl Seen {
 
     /// Whether containers are missing for which there is no node.
     pub fn is_homeless(&self) -> bool {
-        self.homeless > 0 && self.running + self.ended < self.wanted
+        self.is_nowhere || (self.homeless > 0 && self.running + self.ended < self.wanted)
     }
 
     /// Whether its program has ended, although it was meant to run on. Jobs have done their work.
@@ -135,14 +147,9 @@ impl Seen {
         is_done && !spec.mode.is_job() && policy.condition != Some(RestartCondition::Never)
     }
 
-    /// Ends the wait for a service of which no node gets a container.
+    /// Ends the wait for a service whose containers have no node.
     pub fn give_up_without_nodes(&mut self) {
-        if self.is_by_node
-            && self.started + self.running + self.ended + self.failures == 0
-            && self.why.is_empty()
-        {
-            self.verdict = Some("no node meets its constraints".to_owned());
-        }
+        self.verdict.get_or_insert_with(|| "no node can run it now. It starts when one can".to_owned());
     }
 
     /// Whether containers have failed, and nothing has taken their place.
@@ -169,6 +176,8 @@ impl Seen {
         let why = if self.why.is_empty() { String::new() } else { format!(" ({})", self.why) };
         match () {
             () if self.is_scheduled => "up to date (a job: see gantry job ls)".to_owned(),
+            () if self.is_returning => format!("the new version failed, the old one comes back{why}"),
+            () if self.verdict.is_some() => "failed".to_owned(),
             () if self.is_updating => format!("updating{why}"),
             () if *wanted == 0 && self.leaving > 0 => "stopping".to_owned(),
             () if *wanted == 0 => "stopped".to_owned(),
@@ -240,6 +249,21 @@ mod tests {
         assert_eq!(seen("none", &tasks).failure().as_deref(), Some("exit 1"));
         tasks.push(task(1, "3", "failed", "exit 2"));
         assert_eq!(seen("on-failure", &tasks).failure().as_deref(), Some("exit 2"));
+    }
+
+    #[test]
+    fn a_global_service_is_nowhere_only_without_a_task() {
+        let global = json!({"GantrySpecVersion": 1, "Spec": {"Mode": {"Global": {}}}});
+        assert!(Seen::of(&global, &[]).is_homeless());
+        assert!(!Seen::of(&global, &[&task(0, "1", "assigned", "")]).is_homeless());
+    }
+
+    #[test]
+    fn a_drained_node_does_not_count_for_a_global_service() {
+        let global = json!({"GantrySpecVersion": 1, "Spec": {"Mode": {"Global": {}}}});
+        let mut drained = task(0, "1", "shutdown", "");
+        (drained["NodeID"], drained["DesiredState"]) = ("drained".into(), "shutdown".into());
+        assert!(Seen::of(&global, &[&drained, &task(0, "2", "running", "")]).is_settled());
     }
 
     #[test]

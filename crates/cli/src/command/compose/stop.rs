@@ -1,19 +1,17 @@
 //! `gantry compose stop` and `start`: end the containers of services, and run them again. Everything else stays.
 
 use super::deployment::Deployment;
-use super::up::Course;
-use super::{Files, project, up};
+use super::rollout::Course;
+use super::{Files, project, rollout};
 use crate::command::service::update;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::json::At;
 use clap::Args;
-use gantry_model::service::{ServiceMode, ServiceSpec};
+use gantry_compose::application::LABEL_SCALE;
+use gantry_model::service::{NOWHERE, ServiceMode, ServiceSpec};
 use serde_json::Value;
 use std::collections::BTreeMap;
-
-/// The label with the number of containers of a service that has not run yet.
-pub const LABEL_SCALE: &str = "gantry.scale";
 
 /// Arguments of `stop`.
 #[derive(Debug, Args)]
@@ -42,10 +40,12 @@ pub async fn stop(arguments: Stop, files: Files, context: &Context) -> Result<()
     let is_quiet = arguments.quiet || files.is_quiet();
     let name = project::name(files, context).await?;
     let _turn = project::turn(&name, true, context).await?;
-    let specs = specs(&name, &arguments, context, |_, _| 0).await?;
+    let specs = specs(&name, &arguments, context, |_, spec| take_containers(spec)).await?;
     // Nobody waits for the others when he ends.
     let course = Course { is_quiet, grace: timeout, ..Course::default() };
-    up::deploy(&name, Deployment::at_once(specs.keys().cloned()), &specs, &course, context).await.map(drop)
+    rollout::deploy(&name, Deployment::at_once(specs.keys().cloned()), &specs, &course, context)
+        .await
+        .map(drop)
 }
 
 /// Runs as many containers as there were before the stop, in the order of the application.
@@ -53,34 +53,48 @@ pub async fn start(arguments: Which, files: Files, context: &Context) -> Result<
     let is_quiet = arguments.quiet || files.is_quiet();
     let name = project::name(files, context).await?;
     let _turn = project::turn(&name, true, context).await?;
-    let before = |service: &Value, now: u64| {
-        let earlier = service.at("PreviousSpec.Mode.Replicated.Replicas").as_u64().unwrap_or_default();
-        let planned = service.at("Spec.Labels").get(LABEL_SCALE).and_then(Value::as_str);
-        let planned = planned.and_then(|count| count.parse().ok()).unwrap_or(1);
-        [now, earlier, planned].into_iter().find(|count| *count > 0).unwrap_or_default()
-    };
-    let specs = specs(&name, &arguments, context, before).await?;
+    let specs = specs(&name, &arguments, context, give_containers).await?;
     let course = Course { is_quiet, ..Course::default() };
-    up::deploy(&name, Deployment::again(&specs), &specs, &course, context).await.map(drop)
+    rollout::deploy(&name, Deployment::again(&specs), &specs, &course, context).await.map(drop)
 }
 
-/// The specifications of the services, with another number of containers.
+/// Stops a replicated or a global service.
+pub fn take_containers(spec: &mut ServiceSpec) {
+    let is_stopped = spec.is_stopped();
+    match &mut spec.mode {
+        ServiceMode::Replicated { replicas } => *replicas = 0,
+        _ if is_stopped => {}
+        _ => spec.task_template.placement.constraints.push(NOWHERE.to_owned()),
+    }
+}
+
+/// Gives a service as many containers as it had before it was stopped.
+pub fn give_containers(service: &Value, spec: &mut ServiceSpec) {
+    spec.task_template.placement.constraints.retain(|constraint| constraint != NOWHERE);
+    if let ServiceMode::Replicated { replicas: replicas @ 0 } = &mut spec.mode {
+        let earlier = service.at("PreviousSpec.Mode.Replicated.Replicas").as_u64().filter(|count| *count > 0);
+        let planned = || spec.labels.get(LABEL_SCALE)?.parse().ok();
+        *replicas = earlier.or_else(planned).unwrap_or(1);
+    }
+}
+
+/// The specifications of the services, each after a change.
 async fn specs(
     name: &str,
     arguments: &Which,
     context: &Context,
-    wanted: impl Fn(&Value, u64) -> u64,
+    change: impl Fn(&Value, &mut ServiceSpec),
 ) -> Result<BTreeMap<String, ServiceSpec>> {
     let mut specs = BTreeMap::new();
     for service in project::chosen(name, &arguments.services, context).await? {
         let key = project::key(&service).to_owned();
         let mut spec = update::read_spec(&service)?;
-        let ServiceMode::Replicated { replicas } = &mut spec.mode else {
-            return Err(Error::invalid(format!(
-                "service {key} has a container on each node, and can't be stopped: `gantry down` removes it"
-            )));
-        };
-        *replicas = wanted(&service, *replicas);
+        // Each change would run it again.
+        if spec.mode.is_job() {
+            eprintln!("service {key} runs once, to its end: `gantry compose rm --stop {key}` removes it");
+            continue;
+        }
+        change(&service, &mut spec);
         specs.insert(key, spec);
     }
     Ok(specs)

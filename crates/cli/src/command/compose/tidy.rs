@@ -3,6 +3,7 @@
 
 use super::project::{self, of_application};
 use super::releases;
+use super::rollout::Course;
 use crate::client::{Call, segment};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -40,7 +41,9 @@ pub async fn check_external(project: &Project, context: &Context) -> Result<()> 
             Err(error) if error.is_not_found() => {
                 let noun = kind.trim_end_matches('s');
                 let hint = format!("it is external, so make it first with `gantry {noun} create`");
-                return Err(Error::invalid(format!("{kind}.{key}: there is no {noun} {name}: {hint}")));
+                let key = format!("{kind}.{key}");
+                let place = project.places.find(&key).map(|place| format!("{place}: ")).unwrap_or_default();
+                return Err(Error::invalid(format!("{place}{key}: there is no {noun} {name}: {hint}")));
             }
             other => drop(other?),
         }
@@ -72,21 +75,20 @@ fn check_subnets(network: &NetworkSpec, known: &Value) -> Result<()> {
                 own.contains(pool.network().address()) || pool.contains(own.network().address())
             };
             if let Some(own) = own.iter().find(meets) {
-                let (name, other) = (&network.name, other.text("Name"));
-                return Err(Error::invalid(format!(
-                    "network {name}: {own} overlaps with {pool} of network {other}"
-                )));
+                let other = other.text("Name");
+                return Err(Error::invalid(format!("{own} overlaps with {pool} of network {other}")));
             }
         }
     }
     Ok(())
 }
 
-/// The key that goes into the names of an application's secrets. It is made with the first one.
-pub async fn key(name: &str, context: &Context) -> Result<String> {
+/// The key that goes into the names of an application's secrets. If there is none yet, it comes with the config
+/// that has to be made for it.
+pub async fn key(name: &str, context: &Context) -> Result<(String, Option<DataSpec>)> {
     let config = data_name(name, "key");
     match context.client.get::<Value>(format!("/configs/{}", segment(&config))).await {
-        Ok(known) => return Ok(known.text("Spec.Data").to_owned()),
+        Ok(known) => return Ok((known.text("Spec.Data").to_owned(), None)),
         Err(error) if error.is_not_found() => {}
         Err(error) => return Err(error),
     }
@@ -94,8 +96,39 @@ pub async fn key(name: &str, context: &Context) -> Result<String> {
     getrandom::fill(&mut random).map_err(|error| Error::Stream(format!("draw a key: {error}")))?;
     let labels = [(LABEL_STACK.to_owned(), name.to_owned())].into();
     let spec = DataSpec { name: config, labels, data: DataSpec::encoded(&random), ..DataSpec::default() };
-    context.client.act(Call::post("/configs/create").json(&spec)).await?;
-    Ok(spec.data)
+    Ok((spec.data.clone(), Some(spec)))
+}
+
+/// Refuses networks that are there in another form, or whose addresses are in use.
+pub async fn check_networks(application: &Application, course: &Course, context: &Context) -> Result<()> {
+    if application.networks.is_empty() {
+        return Ok(());
+    }
+    let known: Value = context.client.get("/networks").await?;
+    for network in &application.networks {
+        let checked = match known.list("").iter().find(|known| known.text("Name") == network.name) {
+            Some(old) => check_same(network, old),
+            None => check_subnets(network, &known),
+        };
+        checked.map_err(|error| course.locate_network(&network.name, error))?;
+    }
+    Ok(())
+}
+
+fn check_same(network: &NetworkSpec, old: &Value) -> Result<()> {
+    let name = &network.name;
+    if old.text("Scope") == "local" {
+        return Err(Error::invalid(format!(
+            "network {name} is one of this machine alone. If docker compose made it, run `docker compose down` first. To use it as it is, add `external: true`"
+        )));
+    }
+    let hash = old.at("Labels").get(LABEL_HASH).and_then(Value::as_str);
+    if hash.is_some() && hash != network.labels.get(LABEL_HASH).map(String::as_str) {
+        return Err(Error::invalid(format!(
+            "the files now say something else about network {name}, which can't be changed while containers use it: run `gantry down` first. Volumes stay"
+        )));
+    }
+    Ok(())
 }
 
 /// Makes the networks, secrets and configs that are not there yet.
@@ -104,30 +137,13 @@ pub async fn make(application: &Application, context: &Context) -> Result<()> {
         list.list("").iter().map(|item| item.text(path).to_owned()).collect()
     };
     if !application.networks.is_empty() {
-        let known: Value = context.client.get("/networks").await?;
-        let there = |name: &str| known.list("").iter().find(|known| known.text("Name") == name);
-        for network in &application.networks {
-            let Some(known) = there(&network.name) else { continue };
-            if known.text("Scope") == "local" {
-                return Err(Error::invalid(format!(
-                    "network {} is one of this machine alone. If docker compose made it, run `docker compose down` first. To use it as it is, add `external: true`",
-                    network.name
-                )));
-            }
-            let old = known.at("Labels").get(LABEL_HASH).and_then(Value::as_str);
-            if old.is_some() && old != network.labels.get(LABEL_HASH).map(String::as_str) {
-                return Err(Error::invalid(format!(
-                    "the files now say something else about network {}, which can't be changed while containers use it: run `gantry down` first. Volumes stay",
-                    network.name
-                )));
-            }
-        }
-        for network in application.networks.iter().filter(|network| there(&network.name).is_none()) {
-            check_subnets(network, &known)?;
+        let there = names(&context.client.get("/networks").await?, "Name");
+        for network in application.networks.iter().filter(|network| !there.contains(&network.name)) {
             context.client.act(Call::post("/networks/create").json(network)).await?;
         }
     }
-    for (kind, wanted) in [("secrets", &application.secrets), ("configs", &application.configs)] {
+    // One of the configs is the key for the names of the secrets.
+    for (kind, wanted) in [("configs", &application.configs), ("secrets", &application.secrets)] {
         if wanted.is_empty() {
             continue;
         }
@@ -139,29 +155,38 @@ pub async fn make(application: &Application, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Removes services that the files no longer have, or says that they are there. Variables may decide it for all commands.
-pub async fn orphans(project: &Project, remove: bool, context: &Context) -> Result<()> {
+/// The names of the services that the files no longer have, if they are to be removed. Otherwise it says that they are there.
+/// Variables may decide it for all commands.
+pub fn lost(project: &Project, services: &[Value], remove: bool) -> Vec<String> {
     let is_on = |name: &str| {
         let value = project.variables.get(name).map(String::as_str);
         matches!(value, Some("1" | "t" | "T" | "true" | "TRUE" | "True"))
     };
-    let remove = remove || is_on("COMPOSE_REMOVE_ORPHANS");
     let named = |name: &String| service_name(&project.name, name);
     let known: BTreeSet<String> = project.services.keys().chain(project.disabled.keys()).map(named).collect();
-    if remove {
-        return remove_others(&project.name, &known, context).await;
-    }
-    if is_on("COMPOSE_IGNORE_ORPHANS") {
-        return Ok(());
-    }
-    let services = project::services(&project.name, context).await?;
     let lost = services.iter().filter(|service| !known.contains(service.text("Spec.Name")));
+    if remove || is_on("COMPOSE_REMOVE_ORPHANS") {
+        return lost.map(|service| service.text("Spec.Name").to_owned()).collect();
+    }
     let names: Vec<&str> = lost.map(project::key).collect();
-    if !names.is_empty() {
+    if !names.is_empty() && !is_on("COMPOSE_IGNORE_ORPHANS") {
         eprintln!(
             "WARNING: these services run, but are not in the files: {}. --remove-orphans removes them",
             names.join(", ")
         );
+    }
+    Vec::new()
+}
+
+/// Removes the services that the files no longer have.
+pub async fn remove_orphans(project: &Project, context: &Context) -> Result<()> {
+    remove_services(&lost(project, &project::services(&project.name, context).await?, true), context).await
+}
+
+/// Removes the services with these names.
+pub async fn remove_services(names: &[String], context: &Context) -> Result<()> {
+    for name in names {
+        context.client.act(Call::delete(format!("/services/{}", segment(name)))).await?;
     }
     Ok(())
 }

@@ -1,45 +1,32 @@
 //! `gantry up`: makes the cluster run what the Compose files say.
 //!
 //! ```text
-//! files ─► project ─► what is impossible? ─► images ─► networks, secrets, configs ─► services, in their order ─► all run?
+//! files ─► project ─► what is impossible? ─► images ─► rehearsal ─► networks, secrets, configs ─► services, in order ─► all run?
 //! ```
 
-use super::change::{digest, mark, send};
-use super::create::create;
-use super::deployment::{Deployment, Failure};
+use super::change::{mark, mark_network};
+use super::create::{create, without_containers};
+use super::deployment::Deployment;
 use super::images::{self, Wishes};
 use super::output::Output;
 use super::project::{self, key};
+use super::rehearsal::rehearse;
 use super::releases::{self, Origin};
-use super::report::Report;
-use super::seen::Seen;
+use super::rollout::{Course, deploy, summary};
+use super::stop::give_containers;
 use super::until::Until;
-use super::{Files, models, preview, provider, refusal::refuse, rm, tidy, watch};
-use crate::client::Call;
-use crate::command::service::converge;
+use super::{Files, models, ports, preview, provider, refusal::refuse, rm, tidy, watch};
+use crate::command::service::update::read_spec;
 use crate::command::{fault, parse};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::json::At;
 use crate::terminal::interrupted;
 use clap::Args;
-use gantry_compose::application::{Application, LABEL_HASH, application};
-use gantry_compose::{Places, Project};
-use gantry_model::service::ServiceSpec;
+use gantry_compose::Project;
+use gantry_compose::application::{Application, Facts, application};
+use gantry_model::secret::DataSpec;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
-
-/// A service with a container on each node has its first one after this time, or no node suits it.
-const NOWHERE: Duration = Duration::from_secs(3);
-/// A container that no node can run for so long will not run soon.
-const HOMELESS: Duration = Duration::from_secs(10);
-/// So long everything must run before it counts as running.
-const PROOF: Duration = Duration::from_millis(150);
-/// After this time without a result, more is said about what takes so long.
-const LONG: Duration = Duration::from_secs(2);
-/// The managers are asked ever less often, the longer it takes: first after the shorter of these times.
-const INTERVALS: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(200)];
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -124,34 +111,6 @@ pub struct Arguments {
     services: Vec<String>,
 }
 
-/// How a deployment goes.
-#[derive(Debug, Default)]
-pub struct Course {
-    /// Services that are replaced even if they have not changed.
-    pub forced: BTreeSet<String>,
-    /// Whether nothing is shown but errors.
-    pub is_quiet: bool,
-    /// After so many seconds it is given up.
-    pub limit: Option<u64>,
-    /// So many seconds containers have to end, in place of what the services say.
-    pub grace: Option<i64>,
-    /// Services that were changed before.
-    pub changed: BTreeSet<String>,
-    /// Where the services stand in files, if there are any.
-    pub places: Places,
-}
-
-impl Course {
-    /// Says what a refusal of the daemon is about: the line of the file, if there is one.
-    fn locate(&self, service: &str, error: Error) -> Error {
-        let key = self.places.subject(service, &error.sentence());
-        match self.places.find(&key) {
-            Some(place) => error.about(&format!("{place}: {key}")),
-            None => error.about(&format!("service {service}")),
-        }
-    }
-}
-
 /// Runs an application, or brings it up to date.
 pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let menu = "there is none: --watch carries changes into the containers, and `gantry panel` shows all in a browser";
@@ -205,7 +164,13 @@ async fn run_project(
         return Err(Error::invalid(format!("the application {} has no active service", project.name)));
     }
     if arguments.no_deps && !arguments.services.is_empty() {
-        let is_asked = |name: &String| arguments.services.contains(name);
+        // What providers make has no container, and the variables that they set must stay.
+        let named = arguments.services.iter().filter_map(|name| project.services.get(name));
+        let is_provided =
+            |name: &&String| project.services.get(*name).is_some_and(|other| other.provider.is_some());
+        let provided: Vec<String> =
+            named.flat_map(|service| service.depends_on.keys()).filter(is_provided).cloned().collect();
+        let is_asked = |name: &String| arguments.services.contains(name) || provided.contains(name);
         let (asked, others) = project.services.into_iter().partition(|(name, _)| is_asked(name));
         project.services = asked;
         // They are still in the files.
@@ -213,82 +178,161 @@ async fn run_project(
     }
     scale(&mut project, &arguments.scale)?;
     if arguments.dry_run {
-        return preview::run(&mut project, context).await;
+        let course = arguments.course(&project);
+        let narrow =
+            |application: &mut Application, known: &[Value]| arguments.narrow(application, &course, known);
+        return preview::run(&mut project, &course, arguments.remove_orphans, narrow, context).await;
     }
     let _turn = project::turn(&project.name, !arguments.no_wait_for_others, context).await?;
-    let mut application = prepare(&mut project, &arguments.wishes()?, context).await?;
-    application.services.iter_mut().for_each(|(key, spec)| mark(key, spec, &project));
-    let is_forced = |key: &&String| match arguments.services.contains(key) || arguments.services.is_empty() {
-        true => arguments.force_recreate,
-        false => arguments.always_recreate_deps,
+    let draft = Draft::of(&mut project, &arguments.wishes()?, context).await?;
+    let course = arguments.course(&project);
+    let known = project::services(&project.name, context).await?;
+    let removed = tidy::lost(&project, &known, arguments.remove_orphans);
+    let wanted = |project: &Project| {
+        let mut application = draft.application(project)?;
+        application.services.iter_mut().for_each(|(key, spec)| mark(key, spec, project));
+        arguments.narrow(&mut application, &course, &known);
+        Ok::<_, Error>(application)
     };
-    let course = Course {
-        forced: application.services.keys().filter(is_forced).cloned().collect(),
-        is_quiet: arguments.quiet,
-        limit: arguments.wait_timeout,
-        grace: arguments.timeout,
-        places: project.places.clone(),
-        ..Course::default()
-    };
+    let mut application = wanted(&*provider::as_before(&project, &known)?)?;
+    warn(&application, arguments.quiet);
+    let deployment = Deployment::new(&project.services);
+    let moves = rehearse(&application, &deployment, &known, &removed, &course, context).await?;
+    // From here on, things change.
+    if project.services.values().any(|service| service.provider.is_some()) {
+        provider::provide(&mut project, arguments.quiet).await?;
+        application = wanted(&project)?;
+    }
+    tidy::make(&application, context).await?;
     if arguments.renew_anon_volumes {
         rm::remove_nameless(&project, arguments.timeout, context).await?;
     }
-    // They may have the ports of new services.
-    tidy::orphans(&project, arguments.remove_orphans, context).await?;
-    if arguments.no_recreate || arguments.no_start {
-        for known in project::services(&project.name, context).await? {
-            if !course.forced.contains(key(&known)) {
-                application.services.remove(key(&known));
-            }
+    let work = async {
+        moves.make(&project.name, context).await?;
+        tidy::remove_services(&removed, context).await?;
+        let services = &application.services;
+        match arguments.no_start {
+            true => create(&project.name, services, &course, context).await.map(|()| BTreeSet::new()),
+            false => deploy(&project.name, deployment, services, &course, context).await,
         }
-    }
-    if arguments.no_start {
-        return create(&project.name, application.services, &course, context).await;
-    }
-    let deployment = Deployment::new(&project.services);
-    let work = deploy(&project.name, deployment, &application.services, &course, context);
+    };
     let changed = tokio::select! {
-        done = work => done?,
+        done = work => done.inspect_err(|_| if moves.writes().next().is_some() {
+            eprintln!("Ports have moved between services. `gantry rollback` gives them back.");
+        })?,
         error = interrupted() => {
             eprintln!("What has begun goes on. `gantry up` again does the rest.");
             return Err(error);
         }
     };
+    if arguments.no_start {
+        return Ok(());
+    }
     // Only the whole application is something to which one can return. An `up` that was killed has not recorded it.
+    let mut release = None;
     if arguments.services.is_empty() && !arguments.no_recreate {
-        releases::record(&project.name, &application.services, &origin, context).await?;
+        release = Some(releases::record(&project.name, &application.services, &origin, context).await?);
         fault::follow_file(&project.name, &application.faults, arguments.quiet, context).await?;
     }
-    if changed { tidy::forget_old_data(&project.name, context).await } else { Ok(()) }
+    if !changed.is_empty() {
+        tidy::forget_old_data(&project.name, context).await?;
+    }
+    if arguments.quiet {
+        return Ok(());
+    }
+    let release = release.map(|number| format!(" as release {number}")).unwrap_or_default();
+    eprintln!("{} runs{release}: {}", project.name, summary(&changed, &known, &removed));
+    // `gantry deploy` prints a URL.
+    if origin.has_made_file { Ok(()) } else { ports::tell(&project.name, context).await }
+}
+
+/// All that is known of a project before anything of it is made.
+struct Draft {
+    facts: Facts,
+    /// The config for the key of its secrets, if there is none yet.
+    key: Option<DataSpec>,
+}
+
+impl Draft {
+    /// Asks the daemon, and gets the images.
+    async fn of(project: &mut Project, wishes: &Wishes, context: &Context) -> Result<Draft> {
+        project::add_credentials(project, context)?;
+        let (mut facts, mut key) = (project::facts(project, context).await?, None);
+        // What can't work is said before an image is pulled.
+        application(project, &facts)?;
+        models::provide(project, wishes.quiet).await?;
+        facts.images = images::find(project, wishes, context).await?;
+        facts.mounted = images::find_mounted(project, wishes, context).await?;
+        project::check_free(&project.name, context).await?;
+        project::ensure_cluster(context).await?;
+        if project.secrets.values().any(|secret| !secret.external) {
+            (facts.key, key) = tidy::key(&project.name, context).await?;
+        }
+        tidy::check_external(project, context).await?;
+        Ok(Draft { facts, key })
+    }
+
+    fn application(&self, project: &Project) -> Result<Application> {
+        let mut application = application(project, &self.facts)?;
+        application.networks.iter_mut().for_each(mark_network);
+        application.configs.extend(self.key.clone());
+        Ok(application)
+    }
+}
+
+fn warn(application: &Application, is_quiet: bool) {
+    if !is_quiet {
+        application.ignored.iter().for_each(|remark| eprintln!("WARNING: {remark}"));
+    }
 }
 
 /// Makes everything that the services of a project need.
 pub async fn prepare(project: &mut Project, wishes: &Wishes, context: &Context) -> Result<Application> {
-    project::add_credentials(project, context)?;
-    let mut facts = project::facts(project, context).await?;
-    // What can't work is said before anything changes.
-    application(project, &facts)?;
-    models::provide(project, wishes.quiet).await?;
-    facts.images = images::find(project, wishes, context).await?;
-    project::check_free(&project.name, context).await?;
-    project::ensure_cluster(context).await?;
-    if project.secrets.values().any(|secret| !secret.external) {
-        facts.key = tidy::key(&project.name, context).await?;
-    }
-    tidy::check_external(project, context).await?;
+    let draft = Draft::of(project, wishes, context).await?;
     provider::provide(project, wishes.quiet).await?;
-    let mut application = application(project, &facts)?;
-    if !wishes.quiet {
-        application.ignored.iter().for_each(|remark| eprintln!("WARNING: {remark}"));
-    }
-    for network in &mut application.networks {
-        network.labels.insert(LABEL_HASH.to_owned(), digest(network));
-    }
+    let application = draft.application(project)?;
+    warn(&application, wishes.quiet);
+    tidy::check_networks(&application, &Course::of(project), context).await?;
     tidy::make(&application, context).await?;
     Ok(application)
 }
 
 impl Arguments {
+    /// Leaves out the services that are to stay as they are, and the containers that are not to run.
+    fn narrow(&self, application: &mut Application, course: &Course, known: &[Value]) {
+        if self.no_recreate || self.no_start {
+            application.services.retain(|name, spec| {
+                let old = known.iter().find(|one| key(one) == name).filter(|_| !course.forced.contains(name));
+                let Some(old) = old else { return true };
+                // One that is stopped starts as it is.
+                let Some(stopped) = read_spec(old).ok().filter(|old| old.is_stopped() && !spec.is_stopped())
+                else {
+                    return false;
+                };
+                *spec = stopped;
+                give_containers(old, spec);
+                !self.no_start
+            });
+        }
+        if self.no_start {
+            without_containers(&mut application.services);
+        }
+    }
+
+    fn course(&self, project: &Project) -> Course {
+        let is_forced = |key: &&String| match self.services.contains(key) || self.services.is_empty() {
+            true => self.force_recreate,
+            false => self.always_recreate_deps,
+        };
+        Course {
+            forced: project.services.keys().filter(is_forced).cloned().collect(),
+            is_quiet: self.quiet,
+            limit: self.wait_timeout,
+            grace: self.timeout,
+            ..Course::of(project)
+        }
+    }
+
     fn wishes(&self) -> Result<Wishes> {
         Ok(Wishes {
             build: self.build,
@@ -312,175 +356,4 @@ pub fn scale(project: &mut Project, wanted: &[String]) -> Result<()> {
         service.scale = Some(i64::from(count));
     }
     Ok(())
-}
-
-/// Waits until services run that were changed already.
-pub async fn wait(name: &str, changed: BTreeSet<String>, is_quiet: bool, context: &Context) -> Result<()> {
-    let deployment = Deployment::at_once(changed.iter().cloned());
-    let course = Course { is_quiet, changed, ..Course::default() };
-    deploy(name, deployment, &BTreeMap::new(), &course, context).await.map(drop)
-}
-
-/// Makes and changes services, each in its turn, and waits until all of them run. Returns whether anything was changed.
-pub async fn deploy(
-    name: &str,
-    mut deployment: Deployment,
-    wanted: &BTreeMap<String, ServiceSpec>,
-    course: &Course,
-    context: &Context,
-) -> Result<bool> {
-    let mut report = Report::new(course.is_quiet);
-    let (mut changed, begun) = (course.changed.clone(), Instant::now());
-    let mut is_proved = false;
-    let mut homeless: BTreeMap<String, Instant> = BTreeMap::new();
-    loop {
-        let services = project::services(name, context).await?;
-        let down = down(&services, context).await?;
-        for host in down.values() {
-            report.say(host, "is down: its containers start when it is back", true);
-        }
-        let mut seen = look(&services, &down, name, context).await?;
-        // How an earlier update ended does not matter any more.
-        seen.iter_mut()
-            .filter(|(name, _)| !changed.contains(*name))
-            .for_each(|(_, state)| state.verdict = None);
-        if begun.elapsed() > NOWHERE {
-            seen.values_mut().for_each(Seen::give_up_without_nodes);
-        }
-        homeless.retain(|name, _| seen.get(name).is_some_and(Seen::is_homeless));
-        for (name, state) in seen.iter_mut().filter(|(_, state)| state.is_homeless()) {
-            if homeless.entry(name.clone()).or_insert_with(Instant::now).elapsed() > HOMELESS {
-                state.verdict = Some("no node can run it now. It starts when one can".to_owned());
-            }
-        }
-        tell(&deployment, &seen, begun.elapsed() > LONG, &mut report);
-        if deployment.is_over(&seen) {
-            let failures = deployment.failures(&seen);
-            if !failures.is_empty() {
-                drop(report);
-                return Err(explain(failures, &deployment, &seen, &changed, context).await);
-            }
-            // If nothing was changed, there is nothing to prove, and every node knows the containers.
-            if changed.is_empty() || is_proved {
-                return Ok(!changed.is_empty());
-            }
-            // A program that can't work usually ends at once. Updates watch their containers themselves.
-            let (_, known) = tokio::join!(tokio::time::sleep(PROOF), converge::settled(context));
-            known?;
-            is_proved = true;
-            continue;
-        }
-        let due = deployment.next(&seen);
-        for name in &due {
-            let Some(spec) = wanted.get(name) else { continue };
-            let known = services.iter().find(|service| service.text("Spec.Name") == spec.name);
-            // What has failed is tried again now, because somebody may have removed the cause.
-            let has_failed = seen.get(name).is_some_and(|state| state.has_failed() || state.has_gone(spec));
-            let is_forced = course.forced.contains(name) || has_failed || deployment.follows(name, &changed);
-            let sent = send(spec.clone(), known, is_forced, course.grace, context).await;
-            if sent.map_err(|error| course.locate(name, error))? {
-                changed.insert(name.clone());
-            }
-        }
-        if course.limit.is_some_and(|limit| begun.elapsed().as_secs() >= limit) {
-            let late = wanted.keys().filter(|name| !seen.get(*name).is_some_and(Seen::is_settled));
-            let late: Vec<&str> = late.map(String::as_str).collect();
-            return Err(Error::Stream(format!("not everything runs in time: {}", late.join(", "))));
-        }
-        is_proved = false;
-        if due.is_empty() {
-            let [shortest, longest] = INTERVALS;
-            tokio::time::sleep((begun.elapsed() / 10).clamp(shortest, longest)).await;
-        }
-    }
-}
-
-/// The host names of nodes that are down, by their ids, if that matters to a service with a container on each node.
-async fn down(services: &[Value], context: &Context) -> Result<BTreeMap<String, String>> {
-    if !services.iter().any(is_everywhere) {
-        return Ok(BTreeMap::new());
-    }
-    let nodes: Value = context.client.get("/nodes").await?;
-    let down = nodes.list("").iter().filter(|node| node.text("Status.State") == "down");
-    Ok(down.map(|node| (node.text("ID").to_owned(), node.text("Description.Hostname").to_owned())).collect())
-}
-
-fn is_everywhere(service: &Value) -> bool {
-    !service.at("Spec.Mode.Global").is_null()
-}
-
-/// The state of all services of an application, by their keys. Nobody waits for containers on nodes that are down.
-async fn look(
-    services: &[Value],
-    down: &BTreeMap<String, String>,
-    name: &str,
-    context: &Context,
-) -> Result<BTreeMap<String, Seen>> {
-    if services.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let tasks: Value = context.client.json(Call::get("/tasks").query(project::of_application(name)?)).await?;
-    let of = |service: &Value| {
-        let is_lost = |task: &Value| is_everywhere(service) && down.contains_key(task.text("NodeID"));
-        let own = tasks.list("").iter().filter(|task| task.text("ServiceID") == service.text("ID"));
-        let own = own.filter(|task| !is_lost(task));
-        Seen::of(service, &own.collect::<Vec<_>>())
-    };
-    Ok(services.iter().map(|service| (key(service).to_owned(), of(service))).collect())
-}
-
-fn tell(deployment: &Deployment, seen: &BTreeMap<String, Seen>, is_long: bool, report: &mut Report) {
-    for name in deployment.services() {
-        let waits = deployment.waits_for(name, seen);
-        match seen.get(name) {
-            _ if !waits.is_empty() => report.say(name, &format!("waits for {}", waits.join(", ")), false),
-            Some(state) if is_long && state.preparing > 0 => {
-                let text = format!("{}, {} get their image", state.words(), state.preparing);
-                report.say(name, &text, false);
-            }
-            Some(state) if is_long && state.is_held_up() && !state.is_settled() => {
-                report.say(name, &format!("{}: {}", state.words(), state.lacks), false);
-            }
-            Some(state) => report.say(name, &state.words(), state.is_settled()),
-            None => {}
-        }
-    }
-}
-
-/// Why services do not run, after what their containers wrote last.
-async fn explain(
-    failures: Vec<Failure>,
-    deployment: &Deployment,
-    seen: &BTreeMap<String, Seen>,
-    changed: &BTreeSet<String>,
-    context: &Context,
-) -> Error {
-    let failed: BTreeSet<String> = failures.iter().map(|failure| failure.service.clone()).collect();
-    let mut reasons = Vec::new();
-    for Failure { service, why, task } in failures {
-        if let Ok(words) = project::last_words(&task, context).await
-            && !words.trim().is_empty()
-        {
-            words.lines().for_each(|line| eprintln!("{service} | {line}"));
-        }
-        let why = if why.is_empty() { "it does not run" } else { &why };
-        reasons.push(format!("service {service}: {why}"));
-    }
-    let runs = |name: &&str| seen.get(*name).is_some_and(|state| state.running > 0);
-    let (old, missing): (Vec<&str>, Vec<&str>) = deployment.left_out().into_iter().partition(runs);
-    for (what, names) in [("not started", missing), ("not changed", old)] {
-        if !names.is_empty() {
-            reasons.push(format!("{what}, because they need it: {}", names.join(", ")));
-        }
-    }
-    let returned =
-        |name: &String| seen.get(name).is_some_and(|state| state.verdict.is_some() && state.running > 0);
-    let new: Vec<&str> = changed.difference(&failed).map(String::as_str).collect();
-    if !new.is_empty() && failed.iter().any(returned) {
-        let new = new.join(", ");
-        reasons.push(format!(
-            "these run in their new version: {new}. `gantry rollback` takes all to the last release"
-        ));
-    }
-    Error::Stream(reasons.join("\n"))
 }

@@ -83,22 +83,44 @@ fn exposed(dockerfile: &str) -> Option<u16> {
     lines.next()?.split_whitespace().next()?.split('/').next()?.parse().ok()
 }
 
-/// What was looked for, and what would do.
+/// Endings of scripts, Debian's packages with their interpreters, and the commands of those.
+const SCRIPTS: [(&str, &str, &str); 5] = [
+    (".py", "python3", "python3"),
+    (".rb", "ruby", "ruby"),
+    (".js", "nodejs", "node"),
+    (".pl", "perl", "perl"),
+    (".sh", "bash", "bash"),
+];
+
+/// What was looked for, and ten lines that would do. If the source has a script, they run it.
 fn unknown(folder: &Path) -> String {
+    let tree = Tree(folder);
+    let files = tree.list(".");
+    let script = SCRIPTS.iter().find_map(|(ending, package, program)| {
+        let scripts = || files.iter().filter(|name| name.ends_with(ending));
+        let is_usual =
+            |name: &&String| ["app", "main", "server", "start"].contains(&name.trim_end_matches(ending));
+        Some((*package, format!("exec {program} {}", scripts().find(is_usual).or(scripts().next())?)))
+    });
+    let (package, command) = script.unwrap_or(("bash", "exec ./YOUR-PROGRAM".to_owned()));
     format!(
         "nothing in {} says how to build it. Looked for:
   {}
-A Dockerfile would do:
+Put these lines into a file named Dockerfile there, and fit them to your program:
 
   FROM debian:stable-slim
-  RUN apt-get update && apt-get install -y --no-install-recommends python3
+  # The packages that the program needs.
+  RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates {package}
   WORKDIR /app
-  COPY . .
+  COPY --exclude=**/.git --exclude=**/.env --chown=nobody . .
+  USER nobody
   ENV PORT={PORT}
   EXPOSE {PORT}
-  CMD [\"python3\", \"server.py\"]",
+  # How it starts. It must stay in the foreground, and listen on 0.0.0.0:$PORT.
+  CMD {}",
         folder.display(),
-        languages::LOOKED_FOR.join("\n  ")
+        languages::LOOKED_FOR.join("\n  "),
+        tree.procfile().unwrap_or(command)
     )
 }
 
@@ -147,18 +169,18 @@ mod tests {
                 "Python with Flask",
                 &[
                     "pip install -r requirements.txt gunicorn",
-                    "\"gunicorn\", \"--bind\", \"0.0.0.0:8080\", \"app:app\"",
+                    "CMD exec gunicorn --bind 0.0.0.0:$PORT app:app",
                 ],
             ),
             (
                 &[("requirements.txt", "fastapi\n"), ("main.py", "")],
                 "Python with FastAPI",
-                &["\"uvicorn\", \"main:app\""],
+                &["exec uvicorn main:app"],
             ),
             (
                 &[("manage.py", ""), ("requirements.txt", "django"), ("shop/wsgi.py", "")],
                 "Python with Django",
-                &["\"shop.wsgi\""],
+                &["$PORT shop.wsgi"],
             ),
             (
                 &[("pyproject.toml", ""), ("server.py", "")],

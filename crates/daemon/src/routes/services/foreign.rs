@@ -25,6 +25,11 @@ pub fn complete(spec: &mut ServiceSpec, service: &Service) {
     {
         complete_container(new, old);
     }
+    for network in spec.task_template.networks.iter_mut().filter(|network| network.addresses.is_empty()) {
+        if let Some(old) = now.task_template.networks.iter().find(|old| old.target == network.target) {
+            network.addresses.clone_from(&old.addresses);
+        }
+    }
     let old = now.ports();
     for port in spec.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports) {
         if let Some(old) = old.iter().find(|old| is_same(port, old)) {

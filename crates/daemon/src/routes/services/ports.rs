@@ -4,6 +4,7 @@ use crate::daemon::Daemon;
 use crate::http::ApiError;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
+use gantry_planner::State;
 use std::collections::BTreeSet;
 
 /// Where a port answers.
@@ -19,20 +20,36 @@ pub async fn settle(daemon: &Daemon, spec: &mut ServiceSpec, old: Option<&str>) 
             Some(reference) => Some(daemon.cluster.service(reference).await?),
             None => None,
         };
-        choose(daemon, spec, &services, old.as_ref())?;
+        choose(daemon, spec, services.iter(), old.as_ref())?;
     }
-    check(daemon, spec)
+    check(daemon, spec, &[])
+}
+
+/// The same among the services of this state. For the ports `of_tasks`, the state decides alone: their containers may be gone by then.
+pub fn settle_in(
+    daemon: &Daemon,
+    state: &State,
+    spec: &mut ServiceSpec,
+    old: Option<&Service>,
+    of_tasks: &[PortConfig],
+) -> Result<(), ApiError> {
+    if spec.ports().iter().any(|port| port.last_port.is_some()) {
+        choose(daemon, spec, state.services().iter().map(|service| &**service), old)?;
+    }
+    check(daemon, spec, of_tasks)
 }
 
 /// A service keeps the port that it got from a range earlier.
-fn choose(
+fn choose<'a>(
     daemon: &Daemon,
     spec: &mut ServiceSpec,
-    services: &[Service],
+    services: impl Iterator<Item = &'a Service>,
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
-    let others = services.iter().filter(|other| old.is_none_or(|old| old.id != other.id));
-    let mut taken: BTreeSet<_> = others.flat_map(|other| &other.endpoint.ports).map(key).collect();
+    let others = services.filter(|other| old.is_none_or(|old| old.id != other.id));
+    // A service that was just written has its ports only in its specification.
+    let of_others = others.flat_map(|other| other.endpoint.ports.iter().chain(other.spec.ports()));
+    let mut taken: BTreeSet<_> = of_others.map(key).collect();
     taken.extend(spec.ports().iter().filter(|port| port.last_port.is_none()).map(key));
     let ports = spec.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
     for port in ports {
@@ -63,9 +80,11 @@ fn choose(
 
 /// A port of the routing mesh is answered before the processes of a node see it. So none is given away that somebody uses
 /// here, such as that of SSH.
-fn check(daemon: &Daemon, spec: &ServiceSpec) -> Result<(), ApiError> {
+fn check(daemon: &Daemon, spec: &ServiceSpec, except: &[PortConfig]) -> Result<(), ApiError> {
     let meshed = spec.ports().iter().filter(|port| port.publish_mode == PublishMode::Ingress);
-    for port in meshed.filter(|port| port.published_port != 0) {
+    for port in
+        meshed.filter(|port| port.published_port != 0 && !except.iter().any(|other| key(other) == key(port)))
+    {
         daemon.networks.check_mesh_port(port.protocol, port.published_port, port.host_ip)?;
     }
     Ok(())

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 /// What a source is recognised by, in this order.
 pub const LOOKED_FOR: [&str; 9] = [
     "Dockerfile",
-    "package.json (Node)",
+    "package.json (Node), with a script start or build, a main file or a Procfile",
     "go.mod (Go)",
     "Cargo.toml (Rust)",
     "pom.xml, build.gradle (Java)",
@@ -20,13 +20,18 @@ pub const LOOKED_FOR: [&str; 9] = [
 
 /// The recipe of the first language that fits.
 pub fn recognise(tree: &Tree<'_>) -> Option<Recipe> {
-    [node, go, rust, java, python, php, pages].into_iter().find_map(|language| language(tree))
+    [node_server, go, rust, java, python, php, node, pages].into_iter().find_map(|language| language(tree))
 }
 
 /// The whole source. The history and the secrets of whoever develops it stay outside.
 const SOURCE: &str = "COPY --exclude=**/.git --exclude=**/.env . .";
 /// The source of pages, which everybody can read.
 const PAGES: &str = "COPY --exclude=**/.git --exclude=**/.env*";
+
+/// The same without a folder that tools make on the user's machine.
+fn source_without(folder: &str) -> String {
+    format!("COPY --exclude=**/.git --exclude=**/.env --exclude={folder} . .")
+}
 
 fn recipe(kind: &str, port: u16, dockerfile: String) -> Recipe {
     Recipe { kind: kind.to_owned(), dockerfile, is_own: false, port }
@@ -36,6 +41,8 @@ fn recipe(kind: &str, port: u16, dockerfile: String) -> Recipe {
 fn start(tree: &Tree<'_>, command: &[&str]) -> String {
     let command = match tree.procfile() {
         Some(line) => line,
+        // Only a shell fills the variable in. `--publish` may give it another value.
+        None if command.iter().any(|word| word.contains("$PORT")) => format!("exec {}", command.join(" ")),
         None => serde_json::to_string(command).unwrap_or_default().replace("\",\"", "\", \""),
     };
     format!("ENV PORT={PORT}\nEXPOSE {PORT}\nCMD {command}\n")
@@ -47,11 +54,24 @@ fn major(text: &str) -> Option<&str> {
     text[begin..].split(|letter: char| !letter.is_ascii_digit()).next()
 }
 
+/// The `package.json` of a source.
+fn package(tree: &Tree<'_>) -> Option<Value> {
+    tree.has("package.json").then(|| serde_json::from_str(&tree.read("package.json")).unwrap_or_default())
+}
+
+/// Whether a package has a script that starts its server. The servers of these tools are for development only.
+fn has_start(package: &Value) -> bool {
+    let tool = package["scripts"]["start"].as_str().and_then(|script| script.split_whitespace().next());
+    tool.is_some_and(|tool| !["react-scripts", "vite", "parcel"].contains(&tool))
+}
+
+/// Sources in other languages have a `package.json`, too, for their styles and scripts. Those start nothing.
+fn node_server(tree: &Tree<'_>) -> Option<Recipe> {
+    package(tree).filter(has_start).and_then(|_| node(tree))
+}
+
 fn node(tree: &Tree<'_>) -> Option<Recipe> {
-    if !tree.has("package.json") {
-        return None;
-    }
-    let package: Value = serde_json::from_str(&tree.read("package.json")).unwrap_or_default();
+    let package = package(tree)?;
     let asked = package["engines"]["node"].as_str().map(str::to_owned).unwrap_or_else(|| tree.read(".nvmrc"));
     let version = major(&asked).unwrap_or("22").to_owned();
     let (manager, lock, install) = if tree.has("pnpm-lock.yaml") {
@@ -67,26 +87,41 @@ fn node(tree: &Tree<'_>) -> Option<Recipe> {
     if manager != "npm" {
         text.push_str("RUN corepack enable\n");
     }
-    let _ = writeln!(text, "COPY package.json {lock}./");
-    let _ = writeln!(text, "RUN --mount=type=cache,target=/root/.npm {install}\n{SOURCE}");
     let scripts = &package["scripts"];
+    let install = format!("RUN --mount=type=cache,target=/root/.npm {install}");
+    // The packages of the user's machine may be for another system.
+    let source = source_without("**/node_modules");
+    let has_hooks =
+        ["preinstall", "install", "postinstall", "prepare"].iter().any(|hook| scripts[hook].is_string());
+    let has_parts = !package["workspaces"].is_null()
+        || tree.has("pnpm-workspace.yaml")
+        || tree.read("package.json").contains("\"file:");
+    if has_hooks || has_parts {
+        // Such an installation reads the source.
+        let _ = writeln!(text, "{source}\n{install}");
+    } else {
+        let settings = if tree.has(".npmrc") { ".npmrc " } else { "" };
+        let _ = writeln!(text, "COPY package.json {lock}{settings}./\n{install}\n{source}");
+    }
     if scripts["build"].is_string() {
         let _ = writeln!(text, "RUN {manager} run build");
     }
     let main = package["main"].as_str().filter(|main| tree.has(main));
     let main = main.or_else(|| ["server.js", "index.js", "app.js"].into_iter().find(|name| tree.has(name)));
-    if scripts["start"].is_string() {
+    if has_start(&package) || tree.procfile().is_some() {
         text.push_str(&start(tree, &[manager, "start"]));
     } else if let Some(main) = main {
         text.push_str(&start(tree, &["node", main]));
     } else if scripts["build"].is_string() {
         // Create React App writes to build, everybody else to dist.
-        let has = |name: &str| !package["dependencies"][name].is_null();
+        let has = |name: &str| {
+            ["dependencies", "devDependencies"].iter().any(|list| !package[list][name].is_null())
+        };
         let output = if has("react-scripts") { "build" } else { "dist" };
         let _ = write!(text, "\nFROM nginx:alpine\nCOPY --from=build /app/{output} /usr/share/nginx/html\n");
         return Some(recipe("static pages that Node builds", 80, text));
     } else {
-        text.push_str(&start(tree, &[manager, "start"]));
+        return None;
     }
     Some(recipe(&format!("Node with {manager}"), PORT, text))
 }
@@ -130,16 +165,18 @@ fn rust(tree: &Tree<'_>) -> Option<Recipe> {
     let part =
         manifest.split("[[bin]]").nth(1).or_else(|| manifest.split("[package]").nth(1)).unwrap_or_default();
     let name = part.lines().find_map(|line| line.trim().strip_prefix("name")?.trim().strip_prefix('='));
-    let name = name.map(|name| name.trim().trim_matches('"').to_owned())?;
+    let name = name?.split(['"', '\'']).nth(1)?;
+    let source = source_without("target");
     let locked = if tree.has("Cargo.lock") { " --locked" } else { "" };
     let text = format!(
         "FROM rust:1-slim AS build
 WORKDIR /src
-{SOURCE}
+{source}
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \\
     cargo build --release{locked} && cp target/release/{name} /app
 
 FROM debian:stable-slim
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /app /app
 {}",
         start(tree, &["/app"])
@@ -155,10 +192,12 @@ fn java(tree: &Tree<'_>) -> Option<Recipe> {
     } else {
         return None;
     };
+    // An archive of an older version would be taken for the new one.
+    let source = source_without(jars);
     let text = format!(
         "FROM {image} AS build
 WORKDIR /src
-{SOURCE}
+{source}
 RUN --mount=type=cache,target=/root/.m2 --mount=type=cache,target=/home/gradle/.gradle {build} \\
     && cp \"$(ls {jars}/*.jar | grep -v -e '-plain' -e '-sources' -e 'original-' | head -n 1)\" /app.jar
 
@@ -187,40 +226,31 @@ fn python(tree: &Tree<'_>) -> Option<Recipe> {
         _ if tree.procfile().is_some() || tree.has("manage.py") => "app",
         _ => return None,
     };
-    let (bind, program) = (format!("0.0.0.0:{PORT}"), format!("{module}:app"));
-    let port = PORT.to_string();
+    let (bind, program) = ("0.0.0.0:$PORT", format!("{module}:app"));
     let site = tree.list(".").into_iter().find(|name| tree.has(&format!("{name}/wsgi.py")));
-    let (kind, server, command) = if let Some(site) = site.filter(|_| tree.has("manage.py")) {
-        (
-            "Python with Django",
-            " gunicorn",
-            vec!["gunicorn".to_owned(), "--bind".to_owned(), bind, format!("{site}.wsgi")],
-        )
+    let (site, file) = (site.map(|site| format!("{site}.wsgi")), format!("{module}.py"));
+    let (kind, server, command) = if let Some(site) = site.as_deref().filter(|_| tree.has("manage.py")) {
+        ("Python with Django", " gunicorn", vec!["gunicorn", "--bind", bind, site])
     } else if wanted.contains("fastapi") {
-        let words = ["uvicorn", &program, "--host", "0.0.0.0", "--port", &port];
-        ("Python with FastAPI", " uvicorn", words.map(str::to_owned).to_vec())
+        ("Python with FastAPI", " uvicorn", vec!["uvicorn", &program, "--host", "0.0.0.0", "--port", "$PORT"])
     } else if wanted.contains("flask") {
-        (
-            "Python with Flask",
-            " gunicorn",
-            ["gunicorn", "--bind", &bind, &program].map(str::to_owned).to_vec(),
-        )
+        ("Python with Flask", " gunicorn", vec!["gunicorn", "--bind", bind, &program])
     } else {
-        ("Python", "", vec!["python".to_owned(), format!("{module}.py")])
+        ("Python", "", vec!["python", &file])
     };
+    let source = source_without(".venv");
     let version = tree.read(".python-version");
     let version = if version.trim().is_empty() { "3".to_owned() } else { version.trim().to_owned() };
     // The packages come first, so that a change of the source does not install them again.
     let install = if tree.has("requirements.txt") {
         format!(
-            "COPY requirements.txt .\nRUN --mount=type=cache,target=/root/.cache/pip pip install -r requirements.txt{server}\n{SOURCE}\n"
+            "COPY requirements.txt .\nRUN --mount=type=cache,target=/root/.cache/pip pip install -r requirements.txt{server}\n{source}\n"
         )
     } else if tree.has("pyproject.toml") {
-        format!("{SOURCE}\nRUN --mount=type=cache,target=/root/.cache/pip pip install .{server}\n")
+        format!("{source}\nRUN --mount=type=cache,target=/root/.cache/pip pip install .{server}\n")
     } else {
-        format!("RUN --mount=type=cache,target=/root/.cache/pip pip install django{server}\n{SOURCE}\n")
+        format!("RUN --mount=type=cache,target=/root/.cache/pip pip install django{server}\n{source}\n")
     };
-    let command: Vec<&str> = command.iter().map(String::as_str).collect();
     let text = format!(
         "FROM python:{version}-slim\nENV PYTHONUNBUFFERED=1\nWORKDIR /app\n{install}{}",
         start(tree, &command)
@@ -233,11 +263,14 @@ fn php(tree: &Tree<'_>) -> Option<Recipe> {
     if !tree.has("composer.json") && !tree.has("index.php") && !is_public {
         return None;
     }
-    let mut text = "FROM php:8-apache\nWORKDIR /var/www/html\n".to_owned();
+    // Frameworks lead all paths to index.php with mod_rewrite, and write caches into their folders.
+    let mut text = "FROM php:8-apache\nRUN a2enmod rewrite\nWORKDIR /var/www/html\n".to_owned();
     if tree.has("composer.json") {
+        // Composer unpacks with one of them, and PHP's image has neither.
+        text.push_str("RUN apt-get update && apt-get install -y --no-install-recommends git unzip\n");
         text.push_str("COPY --from=composer:2 /usr/bin/composer /usr/bin/composer\n");
     }
-    let _ = writeln!(text, "{PAGES} . .");
+    let _ = writeln!(text, "{PAGES} --chown=www-data:www-data . .");
     if tree.has("composer.json") {
         text.push_str("RUN composer install --no-dev --no-interaction --optimize-autoloader\n");
     }

@@ -1,0 +1,340 @@
+//! Sources without a Dockerfile are built and run. Packages of Debian and conda-forge stand in for the official images
+//! (`images/Dockerfile`), which are not to be had here.
+//!
+//! Compilers take minutes to get. Their cases run if `GANTRY_ALL_LANGUAGES` is set.
+
+use crate::Bench;
+use crate::proxy::Proxy;
+use acceptance::cluster::SOON;
+use acceptance::nodes::Nodes;
+use acceptance::packages::{download, once, printed};
+use acceptance::request;
+use acceptance::suite::Case;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const QUICK: &[Case<Bench>] = &[
+    ("a Node program is recognised and runs", node),
+    ("a Python program is recognised and runs", python),
+    ("static pages are recognised and served", pages),
+];
+
+const SLOW: &[Case<Bench>] = &[
+    ("a Go program is recognised and runs", go),
+    ("a Rust program is recognised and runs", rust),
+    ("Java programs of Maven and Gradle are recognised and run", java),
+    ("a PHP site is recognised and runs", php),
+    ("pages that Node builds are recognised and served", built_pages),
+    ("Python programs of Django and FastAPI are recognised and run", frameworks),
+    ("the ten lines for an unknown source run it", ten_lines),
+];
+
+/// The cases that are asked for.
+pub fn cases() -> Vec<Case<Bench>> {
+    let slow = if std::env::var_os("GANTRY_ALL_LANGUAGES").is_some() { SLOW } else { &[] };
+    [QUICK, slow].concat()
+}
+
+/// A Debian: the name of its archive, and its packages.
+type System = (&'static str, &'static str);
+
+const PLAIN: System = ("debian-12", "apt");
+const PHP: System = ("debian-php", "libapache2-mod-php,apache2,composer");
+const COMPILERS: System = (
+    "debian-compilers",
+    "golang-go,gcc,libc6-dev,default-jdk-headless,maven,gradle,libmaven-compiler-plugin-java,\
+     libmaven-jar-plugin-java,libmaven-resources-plugin-java,libsurefire-java",
+);
+
+/// A node of its own, because the images stay.
+pub fn bench() -> Bench {
+    Bench::new(Nodes::up("apps", 1))
+}
+
+/// Gives the node a Debian under this name.
+fn import(bench: &Bench, (name, packages): System, image: &str) {
+    let docker = bench.nodes.docker(1);
+    if docker.get(&format!("images/{name}/json")).is_err() {
+        let archive = once(env!("CARGO_TARGET_TMPDIR"), &format!("{name}.tar"), |half| {
+            let without = ["doc", "locale"].map(|name| format!("--dpkgopt=path-exclude=/usr/share/{name}/*"));
+            let mut command = Command::new("mmdebstrap");
+            command.args(["--quiet", "--variant=minbase", "--dpkgopt=force-unsafe-io"]).args(without);
+            command.arg(format!("--include={packages}"));
+            command.arg("bookworm").arg(half).arg("http://deb.debian.org/debian");
+            command
+        });
+        docker.ok_args(&[
+            "import",
+            "--change",
+            "LABEL acceptance.kept=1",
+            &archive.display().to_string(),
+            name,
+        ]);
+    }
+    docker.ok(&format!("tag {name} {image}"));
+}
+
+/// Lets builds reach the registries until the proxy is dropped.
+fn way_out(bench: &Bench) -> Proxy {
+    let proxy = Proxy::start(bench.nodes.outside_address());
+    let ways = json!({"httpProxy": proxy.to_string(), "httpsProxy": proxy.to_string()});
+    bench.write("../config.json", &json!({"proxies": {"default": ways}}).to_string());
+    proxy
+}
+
+/// Builds the stand-in for an image. `tools` is a folder with programs that Debian lacks.
+fn stand_in(bench: &Bench, image: &str, system: System, tools: Option<PathBuf>) {
+    import(bench, system, system.0);
+    let _proxy = way_out(bench);
+    let (target, _) = image.split_once(':').unwrap_or((image, ""));
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/applications/images");
+    let tools = tools.map(|folder| format!("--build-context tools={}", folder.display())).unwrap_or_default();
+    bench.gantry().ok(&format!(
+        "build -q --target {target} -t {image} --build-arg SYSTEM={} --build-context authorities=/etc/ssl/certs {tools} {}",
+        system.0,
+        folder.display()
+    ));
+}
+
+/// A folder with packages of conda-forge.
+fn conda(packages: &[&str]) -> PathBuf {
+    once(env!("CARGO_TARGET_TMPDIR"), &packages.join("-"), |half| download(half, packages))
+}
+
+/// Writes a source, and deploys it with a way to the registries. Fails unless it is taken for this kind.
+fn deploy(bench: &Bench, kind: &str, publish: &str, files: &[(&str, &str)]) {
+    for (name, text) in files.iter().chain(&[(".env", "PASSWORD=geheim"), (".git/config", "")]) {
+        bench.write(name, text);
+    }
+    let _proxy = way_out(bench);
+    let folder = bench.nodes.path("app").display().to_string();
+    let answer = bench.gantry().try_run(["deploy", "--publish", publish, &folder]);
+    assert!(
+        answer.code == 0 && answer.err.contains(&format!("app: {kind}\n")),
+        "{}{}",
+        answer.err,
+        answer.out
+    );
+}
+
+/// Removes the source, so that another one can take its place.
+fn clear(bench: &Bench) {
+    std::fs::remove_dir_all(bench.nodes.path("app")).expect("the source is removed");
+}
+
+/// It is asked for only once. But servers such as gunicorn listen before their workers have loaded the program.
+fn page(bench: &Bench, path: &str) -> String {
+    let address = format!("{}:8080", bench.nodes.address(1));
+    let answer = request::get_within(SOON, &address, &address, path.trim_start_matches('/'));
+    answer.unwrap_or_else(|why| panic!("GET {path}: {why}")).trim().to_owned()
+}
+
+/// Fails if the application shows what is private.
+fn hides_secrets(bench: &Bench) {
+    for path in [".env", ".git/config"] {
+        let answer = bench.nodes.try_from_outside(&format!("http://NODE1:8080/{path}"));
+        assert!(answer.as_ref().is_err_and(|why| why.contains("404")), "{path}: {answer:?}");
+    }
+}
+
+fn node(bench: &Bench) {
+    const PACKAGE: &str = r#"{
+        "scripts": {"postinstall": "cp hours.js made.js", "build": "cp made.js built.js", "start": "node shop.js"},
+        "dependencies": {"ms": "2"}
+    }"#;
+    const PROGRAM: &str = r#"
+const text = `${require("ms")(require("./built.js"))} ${require("fs").existsSync(".env")}`;
+require("http").createServer((_, answer) => answer.end(text)).listen(process.env.PORT);
+"#;
+    stand_in(bench, "node:22-slim", PLAIN, Some(conda(&["nodejs=22"])));
+    let files = [
+        ("package.json", PACKAGE),
+        ("shop.js", PROGRAM),
+        ("hours.js", "module.exports = '8 hours';"),
+        ("node_modules/ms/index.js", "throw 'this is for another system';"),
+    ];
+    deploy(bench, "Node with npm", "8080", &files);
+    assert_eq!(page(bench, "/"), "28800000 false");
+}
+
+fn python(bench: &Bench) {
+    const PROGRAM: &str = "import flask\napp = flask.Flask('shop')\napp.get('/')(lambda: 'apples')\n";
+    stand_in(bench, "python:3-slim", PLAIN, Some(conda(&["python=3.13", "pip"])));
+    let styles = r#"{"scripts": {"build": "tailwindcss"}}"#;
+    let files = [("requirements.txt", "flask\n"), ("app.py", PROGRAM), ("package.json", styles)];
+    deploy(bench, "Python with Flask", "8080:5000", &files);
+    assert_eq!(page(bench, "/"), "apples");
+}
+
+fn frameworks(bench: &Bench) {
+    const API: &str = "import fastapi\napp = fastapi.FastAPI()\napp.get('/')(lambda: 42)\n";
+    const PROJECT: &str = "[project]\nname = 'shop'\nversion = '1'\ndependencies = ['fastapi']\n";
+    const SITE: &str = "from django import conf, http, urls
+from django.core.wsgi import get_wsgi_application
+conf.settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=['*'], SECRET_KEY='x')
+urlpatterns = [urls.path('', lambda request: http.HttpResponse('pears'))]
+application = get_wsgi_application()
+";
+    stand_in(bench, "python:3-slim", PLAIN, Some(conda(&["python=3.13", "pip"])));
+    deploy(bench, "Python with FastAPI", "8080", &[("pyproject.toml", PROJECT), ("main.py", API)]);
+    assert_eq!(page(bench, "/"), "42");
+    clear(bench);
+    deploy(bench, "Python with Django", "8080", &[("manage.py", ""), ("shop/wsgi.py", SITE)]);
+    assert_eq!(page(bench, "/"), "pears");
+}
+
+fn pages(bench: &Bench) {
+    stand_in(bench, "nginx:alpine", PLAIN, None);
+    let tools = r#"{"devDependencies": {"prettier": "3"}}"#;
+    deploy(
+        bench,
+        "static pages",
+        "8080",
+        &[("index.html", "hello"), ("css/a.css", "a {}"), ("package.json", tools)],
+    );
+    assert_eq!([page(bench, "/"), page(bench, "/css/a.css")], ["hello", "a {}"]);
+    hides_secrets(bench);
+}
+
+fn built_pages(bench: &Bench) {
+    const PACKAGE: &str =
+        r#"{"scripts": {"start": "vite", "build": "vite build"}, "devDependencies": {"vite": "5"}}"#;
+    stand_in(bench, "node:22-slim", PLAIN, Some(conda(&["nodejs=22"])));
+    stand_in(bench, "nginx:alpine", PLAIN, None);
+    let files = [
+        ("package.json", PACKAGE),
+        ("index.html", r#"<script type="module" src="/src/a.js"></script>"#),
+        ("src/a.js", "alert(1)"),
+    ];
+    deploy(bench, "static pages that Node builds", "8080", &files);
+    let shown = page(bench, "/");
+    assert!(shown.contains("/assets/index-"), "{shown}");
+}
+
+fn go(bench: &Bench) {
+    const PROGRAM: &str = r#"package main
+import ("net/http"; "os")
+func main() {
+    http.HandleFunc("/", func(answer http.ResponseWriter, _ *http.Request) { answer.Write([]byte("plums")) })
+    http.ListenAndServe(":"+os.Getenv("PORT"), nil)
+}
+"#;
+    stand_in(bench, "golang:1.19", COMPILERS, None);
+    // It has no C library either that a program of Debian could use.
+    bench.nodes.docker(1).ok("tag sample:1 alpine");
+    deploy(bench, "Go", "8080", &[("go.mod", "module shop\n\ngo 1.19\n"), ("cmd/shop/main.go", PROGRAM)]);
+    assert_eq!(page(bench, "/"), "plums");
+}
+
+fn rust(bench: &Bench) {
+    const PACKAGE: &str =
+        "[package]\nname = \"my-shop\" # so far\nedition = \"2021\"\n[dependencies]\nitoa = \"1\"\n";
+    const PROGRAM: &str = r#"
+use std::io::{Read, Write};
+fn main() {
+    let trusts = std::path::Path::new("/etc/ssl/certs/ca-certificates.crt").exists();
+    let listener = std::net::TcpListener::bind(format!("0.0.0.0:{}", std::env::var("PORT").unwrap())).unwrap();
+    for mut client in listener.incoming().flatten() {
+        let _request = client.read(&mut [0; 4096]);
+        let _sent = write!(client, "HTTP/1.0 200 OK\r\n\r\n{} {trusts}", itoa::Buffer::new().format(42));
+    }
+}
+"#;
+    let sysroot = printed(Command::new("rustc").args(["--print", "sysroot"]));
+    stand_in(bench, "rust:1-slim", COMPILERS, Some(sysroot.into()));
+    import(bench, PLAIN, "debian:stable-slim");
+    deploy(bench, "Rust", "8080", &[("Cargo.toml", PACKAGE), ("src/main.rs", PROGRAM)]);
+    assert_eq!(page(bench, "/"), "42 true");
+}
+
+fn java(bench: &Bench) {
+    const PROGRAM: &str = r#"
+public class Shop {
+    public static void main(String[] words) throws Exception {
+        int port = Integer.parseInt(System.getenv("PORT"));
+        var server = com.sun.net.httpserver.HttpServer.create(new java.net.InetSocketAddress(port), 0);
+        server.createContext("/", call -> {
+            call.sendResponseHeaders(200, 4);
+            call.getResponseBody().write("figs".getBytes());
+            call.close();
+        });
+        server.start();
+    }
+}
+"#;
+    const POM: &str = "<project>
+  <modelVersion>4.0.0</modelVersion><groupId>test</groupId><artifactId>shop</artifactId><version>2</version>
+  <properties><maven.compiler.release>17</maven.compiler.release></properties>
+  <build><plugins>
+    <plugin><artifactId>maven-resources-plugin</artifactId><version>3.3.0</version></plugin>
+    <plugin><artifactId>maven-compiler-plugin</artifactId><version>3.10.1</version></plugin>
+    <plugin><artifactId>maven-surefire-plugin</artifactId><version>2.22.3</version></plugin>
+    <plugin><artifactId>maven-jar-plugin</artifactId><version>3.3.0</version>
+      <configuration><archive><manifest><mainClass>Shop</mainClass></manifest></archive></configuration>
+    </plugin>
+  </plugins></build>
+</project>";
+    const GRADLE: &str = "apply plugin: 'java'\njar { manifest { attributes 'Main-Class': 'Shop' } }\n";
+    const PATH: &str = "src/main/java/Shop.java";
+    stand_in(bench, "maven:3-eclipse-temurin-21", COMPILERS, None);
+    for image in ["gradle:jdk21", "eclipse-temurin:21-jre"] {
+        import(bench, COMPILERS, image);
+    }
+    let files = [("pom.xml", POM), (PATH, PROGRAM), ("target/shop-1.jar", "an older version")];
+    deploy(bench, "Java with Maven", "8080", &files);
+    assert_eq!(page(bench, "/"), "figs");
+    clear(bench);
+    deploy(
+        bench,
+        "Java with Gradle",
+        "8080",
+        &[("build.gradle", GRADLE), (PATH, &PROGRAM.replace("figs", "nuts"))],
+    );
+    assert_eq!(page(bench, "/"), "nuts");
+}
+
+fn php(bench: &Bench) {
+    const COMPOSER: &str = r#"{
+        "require": {"test/fruit": "1.0"},
+        "repositories": [{"packagist.org": false}, {"type": "package", "package": {
+            "name": "test/fruit", "version": "1.0", "autoload": {"files": ["fruit.php"]},
+            "dist": {"type": "zip", "url": "fruit.zip"}
+        }}]
+    }"#;
+    const PROGRAM: &str = "<?php require '../vendor/autoload.php'; echo fruit(), ' ', file_put_contents('../storage/cache', 'x');";
+    stand_in(bench, "php:8-apache", PHP, None);
+    import(bench, PHP, "composer:2");
+    // Packagist's packages come as such archives.
+    bench.write("fruit.php", "<?php function fruit() { return 'dates'; }");
+    let zip = ["-m", "zipfile", "-c", "fruit.zip", "fruit.php"];
+    printed(Command::new("python3").args(zip).current_dir(bench.nodes.path("app")));
+    let files = [
+        ("composer.json", COMPOSER),
+        ("package.json", r#"{"scripts": {"build": "vite build"}}"#),
+        ("public/index.php", PROGRAM),
+        ("storage/cache", ""),
+        ("public/.htaccess", "RewriteEngine On\nRewriteRule ^shop index.php\n"),
+    ];
+    deploy(bench, "PHP", "8080", &files);
+    assert_eq!([page(bench, "/"), page(bench, "/shop/any")], ["dates 1", "dates 1"]);
+    hides_secrets(bench);
+}
+
+fn ten_lines(bench: &Bench) {
+    const PROGRAM: &str = r#"use IO::Socket::INET;
+my $listener = IO::Socket::INET->new(LocalPort => $ENV{PORT}, Listen => 5);
+while (my $client = $listener->accept) {
+    while (<$client>) { last if /^\r?$/ }
+    print $client "HTTP/1.0 200 OK\r\n\r\nkiwis";
+}
+"#;
+    import(bench, PLAIN, "debian:stable-slim");
+    bench.write("shop.pl", PROGRAM);
+    let refusal = bench.gantry().fails(&format!("deploy {}", bench.nodes.path("app").display())).err;
+    let lines: Vec<&str> =
+        refusal.lines().map(str::trim).skip_while(|line| !line.starts_with("FROM ")).collect();
+    assert_eq!(lines.len(), 10, "{refusal}");
+    deploy(bench, "it has its own Dockerfile", "8080", &[("Dockerfile", &lines.join("\n"))]);
+    assert_eq!(page(bench, "/"), "kiwis");
+}
