@@ -64,12 +64,27 @@ impl Demo {
         Ok(())
     }
 
-    /// Keeps the nodes running, for `--keep`.
-    pub fn leave_running(self) {
+    /// Keeps the nodes running, for `--keep`, and names the address of their panel.
+    pub fn leave_running(mut self) -> Step {
         println!(
             "\nThe cluster stays up; `gantry playground down --prefix {}` takes it away.",
             self.playground.name
         );
+        let alive = self.alive().next().map(|node| node.number);
+        let alive = alive.ok_or_else(|| Failure("no node answers".to_owned()))?;
+        let log = self.playground.start_panel(alive).map_err(|e| Failure(chain(&e)))?;
+        let address = until("the panel", || {
+            let said = std::fs::read_to_string(&log).map_err(|e| e.to_string())?;
+            let line = said.split_inclusive('\n').find_map(|line| line.strip_prefix("The panel is at "));
+            line.and_then(|line| line.strip_suffix('\n')).map(str::to_owned).ok_or(said.clone())
+        })?;
+        println!("This link is good for one browser within ten minutes.\nThe panel is at {address}");
+        Ok(())
+    }
+
+    /// The nodes that the demo has not killed.
+    fn alive(&self) -> impl Iterator<Item = &playground::Node> {
+        self.playground.nodes.iter().filter(|node| self.run(node.number, &["version"]).is_ok())
     }
 
     fn run(&self, node: usize, args: &[&str]) -> Result<String, Failure> {
@@ -320,10 +335,10 @@ impl Demo {
     /// Prints commands that the user can try now.
     pub fn say_how_to_go_on(&self) {
         title("By hand");
-        for node in &self.playground.nodes {
+        for node in self.alive() {
             println!("  docker -H unix://{} service ls        # {}", node.socket.display(), node.hostname);
         }
-        if let Some(node) = self.playground.nodes.first() {
+        if let Some(node) = self.alive().next() {
             println!(
                 "  gantry -H unix://{} panel             # all of it in a browser",
                 node.socket.display()

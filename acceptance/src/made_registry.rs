@@ -58,6 +58,8 @@ struct Shelves {
     blobs: HashMap<String, Arc<[u8]>>,
     /// By the digest of a blob: how often it was fetched, and the repository of the last time.
     fetched: HashMap<String, (usize, String)>,
+    /// The digest of a blob whose next download stops in the middle.
+    stalling: Option<String>,
 }
 
 /// The registry. Its threads end with the process. Clones are the same registry.
@@ -117,6 +119,16 @@ impl MadeRegistry {
         self.shelves().blobs.remove(&layer.digest.to_string());
     }
 
+    /// The next download of a layer stops in the middle, and its connection stays open.
+    pub fn stall(&self, layer: &Layer) {
+        self.shelves().stalling = Some(layer.digest.to_string());
+    }
+
+    /// Whether that download has not begun yet.
+    pub fn will_stall(&self) -> bool {
+        self.shelves().stalling.is_some()
+    }
+
     /// The repositories of the blobs that were fetched more than once.
     pub fn fetched_twice(&self) -> Vec<String> {
         let shelves = self.shelves();
@@ -132,13 +144,18 @@ impl MadeRegistry {
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
             let mut words = head.first().into_iter().flat_map(|line| line.split(' '));
             let is_get = words.next() == Some("GET");
-            let (status, headers, body) = match self.find(words.next().unwrap_or_default(), is_get) {
+            let path = words.next().unwrap_or_default();
+            let (status, headers, body) = match self.find(path, is_get) {
                 Some((headers, body)) => ("200 OK", headers, body),
                 None => ("404 Not Found", String::new(), Arc::default()),
             };
             client.write_all(
                 format!("HTTP/1.1 {status}\r\n{headers}Content-Length: {}\r\n\r\n", body.len()).as_bytes(),
             )?;
+            if self.shelves().stalling.take_if(|digest| is_get && path.ends_with(&**digest)).is_some() {
+                client.write_all(&body[..body.len() / 2])?;
+                return io::copy(&mut requests, &mut io::sink()).map(drop);
+            }
             client.write_all(if is_get { &body } else { &[] })?;
         }
         client.write_all(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n")

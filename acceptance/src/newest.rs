@@ -22,6 +22,7 @@ pub fn beside(name: &str) -> Result<PathBuf, String> {
 pub fn programs(name: &str, packages: &[&str], shown_by: &str) -> Result<PathBuf, String> {
     let folder = beside(name)?;
     let tree = folder.join("tree");
+    let _turn = crate::packages::turn(&tree);
     if tree.join(shown_by).exists() {
         return Ok(tree);
     }

@@ -2,6 +2,7 @@
 //! the machine.
 
 use crate::wait;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -9,6 +10,7 @@ use std::process::Command;
 pub fn once(folder: &str, name: &str, make: impl FnOnce(&Path) -> Command) -> PathBuf {
     let folder = Path::new(folder);
     let (whole, half) = (folder.join(name), folder.join(format!("half-{name}")));
+    let _turn = turn(&whole);
     if !whole.exists() {
         // An earlier run may have been stopped.
         let _left = std::fs::remove_dir_all(&half);
@@ -16,6 +18,14 @@ pub fn once(folder: &str, name: &str, make: impl FnOnce(&Path) -> Command) -> Pa
         std::fs::rename(&half, &whole).unwrap_or_else(|e| panic!("rename {}: {e}", half.display()));
     }
     whole
+}
+
+/// Waits until no other suite or thread makes what is kept at this path. Then they wait, as long as the result lives.
+pub fn turn(kept: &Path) -> File {
+    let path = kept.with_added_extension("lock");
+    let file = std::fs::create_dir_all(path.with_file_name("")).and_then(|()| File::create(&path));
+    file.and_then(|file| file.lock().map(|()| file))
+        .unwrap_or_else(|e| panic!("lock {}: {e}", path.display()))
 }
 
 /// What a command prints, which must succeed.

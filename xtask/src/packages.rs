@@ -26,6 +26,7 @@ pub const FOR_TESTS: &[Package] = &[
         shown_by: &["/usr/lib/python3/dist-packages/seccomp.cpython-311-x86_64-linux-gnu.so"],
     },
     Package { name: "git", shown_by: &["/usr/bin/git", "/usr/local/bin/git"] },
+    Package { name: "openssh-client", shown_by: &["/usr/bin/ssh-agent"] },
     Package { name: "docker.io", shown_by: &["/usr/sbin/dockerd"] },
     Package { name: "containerd", shown_by: &["/usr/bin/ctr"] },
     Package { name: "podman", shown_by: &["/usr/bin/podman"] },

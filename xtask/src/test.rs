@@ -1,18 +1,38 @@
 //! `cargo xtask test`: the suites of the whole system, then the tests of the crates.
 //!
 //! The suites mostly wait, for elections, grace periods and clocks. So the tests of the crates are compiled meanwhile, with the
-//! time that the suites leave.
+//! time that the suites leave, and those suites that don't measure time run two at once.
 
 use crate::build::{self, Built};
 use crate::{Outcome, before, cargo, limit, need_root, package, packages, printed, root, run};
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const OF_CRATES: [&str; 4] = ["test", "--workspace", "--exclude", "acceptance"];
 /// The conformance suite also runs with these. That shows that it tests the specification and not Gantry's behaviour.
 const OTHER_RUNTIMES: [&str; 2] = ["/usr/sbin/runc", "/usr/bin/crun"];
+
+/// These suites run two at a time, after the others. The longest come first, so that both lanes end together. `builds` has a fork
+/// bomb, which would starve its neighbour.
+const TOGETHER: [&str; 12] = [
+    "applications",
+    "panel",
+    "rights",
+    "front",
+    "clients",
+    "everyday",
+    "one_node",
+    "gantry_cli",
+    "plugins",
+    "collection",
+    "isolation",
+    "teams",
+];
 
 /// Runs the tests that the arguments choose.
 pub fn run_all(args: &[String]) -> Outcome {
@@ -20,7 +40,7 @@ pub fn run_all(args: &[String]) -> Outcome {
         return run(cargo().args(["test", "--workspace", "--lib", "--bins"]));
     }
     need_root("cargo xtask test")?;
-    let mut steps = Steps::default();
+    let mut steps = Steps::new();
     let _none = std::fs::remove_file(failures());
     let (built, suites) = steps.timed("compiling", || {
         packages::install(packages::FOR_TESTS)?;
@@ -103,16 +123,23 @@ fn acceptance(
     if names.iter().any(|name| name == "upgrade") {
         variables.push(("GANTRY_BEFORE", before::gantry()?));
     }
-    for (name, executable) in suites {
+    let command = |name: &str| {
+        let mut command = limit::command(suites.get(name).ok_or(format!("there is no suite {name}"))?)?;
+        built.export(command.current_dir(root().join("acceptance")).args(&names));
+        command.env("GANTRY_FAILURES", failures()).envs(variables.iter().cloned());
+        Ok::<_, String>(command)
+    };
+    // Who chooses cases wants to see each as it ends.
+    let together = if names.is_empty() { TOGETHER.as_slice() } else { &[] };
+    for name in suites.keys().filter(|name| !together.contains(&name.as_str())) {
         let others = OTHER_RUNTIMES.into_iter().filter(|_| name == "oci").map(Some);
         for runtime in [None].into_iter().chain(others) {
-            let mut command = limit::command(executable)?;
-            built.export(command.current_dir(root().join("acceptance")).args(&names));
-            command.env("GANTRY_FAILURES", failures());
-            command.envs(variables.iter().cloned()).envs(runtime.map(|path| ("OCI_RUNTIME", path)));
-            steps.run(format!("{name} {}", runtime.unwrap_or_default()).trim_end(), &mut command);
+            let title = format!("{name} {}", runtime.unwrap_or_default());
+            steps.run(title.trim_end(), command(name)?.envs(runtime.map(|path| ("OCI_RUNTIME", path))));
         }
     }
+    let commands = together.iter().map(|name| Ok((*name, command(name)?)));
+    steps.run_in_lanes(commands.collect::<Result<_, String>>()?);
     Ok(())
 }
 
@@ -122,13 +149,17 @@ fn failures() -> PathBuf {
 }
 
 /// What was done, how long each step took, and which ones failed.
-#[derive(Default)]
 struct Steps {
+    began: Instant,
     times: Vec<(String, Duration)>,
     failed: Vec<String>,
 }
 
 impl Steps {
+    fn new() -> Steps {
+        Steps { began: Instant::now(), times: Vec::new(), failed: Vec::new() }
+    }
+
     fn timed<T>(&mut self, name: &str, work: impl FnOnce() -> T) -> T {
         let (began, result) = (Instant::now(), work());
         self.times.push((name.to_owned(), began.elapsed()));
@@ -137,15 +168,42 @@ impl Steps {
 
     /// A failure does not keep later steps from running.
     fn run(&mut self, name: &str, command: &mut Command) {
-        match self.timed(name, || command.status()) {
+        let status = self.timed(name, || command.status());
+        self.judge(name, status);
+    }
+
+    fn judge(&mut self, name: &str, status: io::Result<ExitStatus>) {
+        match status {
             Ok(status) if status.success() => {}
             Ok(_) => self.failed.push(name.to_owned()),
             Err(error) => self.failed.push(format!("{name} ({error})")),
         }
     }
 
+    /// Runs two commands at a time. The output of each is printed when it has ended.
+    fn run_in_lanes(&mut self, commands: Vec<(&str, Command)>) {
+        let (waiting, steps) = (Mutex::new(commands.into_iter()), Mutex::new(self));
+        let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let lane = |tag: &str| {
+            while let Some((name, mut command)) = next() {
+                let (began, log) = (Instant::now(), root().join(format!("target/lane-{tag}.log")));
+                let status = File::create(&log).and_then(|file| {
+                    command.env("GANTRY_SUITE_TAG", tag).stdout(file.try_clone()?).stderr(file).status()
+                });
+                let mut steps = steps.lock().unwrap_or_else(PoisonError::into_inner);
+                print!("{}", String::from_utf8_lossy(&std::fs::read(&log).unwrap_or_default()));
+                steps.times.push((format!("{name}, beside another"), began.elapsed()));
+                steps.judge(name, status);
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(|| lane("a"));
+            lane("b");
+        });
+    }
+
     fn print_times(&self) {
-        let total = ("all".to_owned(), self.times.iter().map(|(_, time)| time).sum());
+        let total = ("all".to_owned(), self.began.elapsed());
         for (name, time) in self.times.iter().chain([&total]) {
             eprintln!("{:>6} s  {name}", time.as_secs());
         }

@@ -61,7 +61,7 @@ pub fn run() -> Result<(), String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/day.svg");
     std::fs::write(&path, picture::draw(&moments)).map_err(|e| format!("write {}: {e}", path.display()))?;
     println!("the picture is docs/day.svg");
-    Ok(())
+    if lost.is_empty() { Ok(()) } else { Err(format!("{} requests were lost", lost.len())) }
 }
 
 /// When customers come.

@@ -71,11 +71,11 @@ fn expect_of(command: &mut Command) -> Result<(), String> {
 
 /// An image made of this machine's libraries and programs, which compress as well as those of real images.
 pub(super) fn large() -> Result<Vec<u8>, String> {
-    of_this_machine(FILES)
+    of_this_machine(FILES, u64::MAX)
 }
 
-/// An archive of this machine's files, until it has 200 MB or so many of them.
-pub(super) fn of_this_machine(files: usize) -> Result<Vec<u8>, String> {
+/// An archive of this machine's files, until it has 200 MB or so many of them. None has more than `largest` bytes.
+pub(super) fn of_this_machine(files: usize, largest: u64) -> Result<Vec<u8>, String> {
     let mut archive = tar::Builder::new(Vec::new());
     let (mut size, mut count) = (0u64, 0);
     let mut folders =
@@ -84,14 +84,15 @@ pub(super) fn of_this_machine(files: usize) -> Result<Vec<u8>, String> {
         for entry in std::fs::read_dir(&folder).into_iter().flatten().flatten() {
             let path = entry.path();
             let Ok(kind) = entry.file_type() else { continue };
+            let length = entry.metadata().map_or(0, |file| file.len());
             if kind.is_dir() {
                 folders.push(path);
-            } else if kind.is_file() && size < 200_000_000 && count < files {
+            } else if kind.is_file() && length <= largest && size < 200_000_000 && count < files {
                 let name = path.strip_prefix("/").unwrap_or(&path).to_owned();
                 archive
                     .append_path_with_name(&path, name)
                     .map_err(|e| format!("pack {}: {e}", path.display()))?;
-                size += entry.metadata().map_or(0, |m| m.len());
+                size += length;
                 count += 1;
             }
         }

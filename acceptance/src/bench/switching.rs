@@ -102,8 +102,9 @@ pub fn pulls() -> Result<(), String> {
     let pair = Pair::start()?;
     let shares: Vec<usize> =
         [70_000_000, 40_000_000].into_iter().chain([9_000_000; IMAGES]).map(scaled).collect();
-    let archives =
-        deal(&images::of_this_machine(usize::MAX)?, &shares).map_err(|e| format!("make layers: {e}"))?;
+    // Large files would fit into no layer.
+    let files = images::of_this_machine(usize::MAX, 2_000_000)?;
+    let archives = deal(&files, &shares).map_err(|e| format!("make layers: {e}"))?;
     let layers: Vec<Layer> = archives.iter().map(|archive| Layer::packed(archive)).collect();
     let registry = MadeRegistry::start(&pair.nodes);
     let add = |(number, own)| registry.add(&format!("app{number}"), &[&layers[0], &layers[1], own]);

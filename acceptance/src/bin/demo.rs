@@ -20,8 +20,8 @@ fn show(keep: bool) -> Result<(), Failure> {
     let outcome = steps(&demo);
     if keep {
         demo.say_how_to_go_on();
-        demo.leave_running();
-        return outcome;
+        let kept = demo.leave_running();
+        return outcome.and(kept);
     }
     let left = demo.down();
     outcome.and(left)
@@ -34,7 +34,5 @@ fn steps(demo: &Demo) -> Result<(), Failure> {
     demo.show_names()?;
     demo.show_virtual_ip()?;
     demo.show_published_port()?;
-    demo.kill_the_leaders_node()?;
-    demo.say_how_to_go_on();
-    Ok(())
+    demo.kill_the_leaders_node()
 }

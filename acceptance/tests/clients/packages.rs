@@ -3,7 +3,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 /// The versions are pinned: a new version of a client may behave differently, so somebody has to look at it
 /// first.
@@ -74,12 +73,9 @@ fn kept(name: &str, content: &str, fill: impl FnOnce(&Path)) -> PathBuf {
     let mut hasher = DefaultHasher::new();
     content.hash(&mut hasher);
     let all = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients");
-    // The workers of several nodes call this at the same time.
-    static FILLING: Mutex<()> = Mutex::new(());
-    let _filling = FILLING.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = all.join(format!("{name}-{:016x}", hasher.finish()));
+    let _turn = acceptance::packages::turn(&folder);
     if !folder.exists() {
-        std::fs::create_dir_all(&all).unwrap_or_else(|e| panic!("make {}: {e}", all.display()));
         let new =
             tempfile::tempdir_in(&all).unwrap_or_else(|e| panic!("make a folder in {}: {e}", all.display()));
         fill(new.path());

@@ -9,6 +9,7 @@ pub const CASES: &[Case<()>] = &[
     ("a gpu is given to one task and hidden from all others", one_holder),
     ("an application reserves a gpu and keeps it through an update", application),
     ("a device that vanishes is an event", vanishing),
+    ("a step of a build gets the devices that are allowed", building),
 ];
 
 /// The nodes are links to devices that every machine has.
@@ -105,4 +106,29 @@ fn vanishing((): &()) {
     );
     let warnings = docker.try_run(["info"]).err;
     assert!(warnings.contains("slip.yaml") && warnings.contains("unknown field `devicenodes`"), "{warnings}");
+}
+
+fn building((): &()) {
+    let machine = with_gpus("");
+    let build = |device: &str, flags: &str| {
+        machine.write(
+            "project/Dockerfile",
+            &format!("FROM sample:1\nRUN --device={device} echo /dev/gpu* >/seen\n"),
+        );
+        let line = format!("build --no-cache -t built {flags} {}", machine.path("project").display());
+        match machine.cli().try_run(line.split_whitespace()) {
+            answer if answer.code == 0 => machine.docker.ok("run --rm built cat /seen"),
+            answer => answer.err,
+        }
+    };
+    assert_eq!(build("test.org/gpu=1", "--allow device"), "/dev/gpu1");
+    assert_eq!(build("test.org/gpu", "--allow device=test.org/gpu=*"), "/dev/gpu0");
+    assert_eq!(build("fast", "--allow device=test.org/gpu=1,alias=fast"), "/dev/gpu1");
+    assert_eq!(build("other.org/gpu", ""), "/dev/gpu*");
+    assert!(
+        build("other.org/gpu,required", "--allow device").contains("required device other.org/gpu is not")
+    );
+    assert!(
+        build("test.org/gpu=1", "--allow device=test.org/gpu=0").contains("test.org/gpu=1 is not allowed")
+    );
 }

@@ -135,12 +135,11 @@ fn a_killed_daemon_stops_nothing(nodes: &Nodes) {
     nodes.start_daemon(1);
     assert_eq!(docker.inspect("counter")["State"]["Pid"], pid);
     assert_eq!(docker.ok("exec counter echo back"), "back");
-    let lines: Vec<u64> = docker.ok("logs counter").lines().filter_map(|l| l.parse().ok()).collect();
-    assert!(
-        lines.len() > 20 && lines.windows(2).all(|w| w[1] == w[0] + 1),
-        "a gap in the log: {} lines",
-        lines.len()
-    );
+    let lines = wait::until("the counter has counted", Duration::from_secs(20), || {
+        let lines: Vec<u64> = docker.ok("logs counter").lines().filter_map(|l| l.parse().ok()).collect();
+        wait::that(lines.len() > 20, format!("{lines:?}")).map(|()| lines)
+    });
+    assert!(lines.windows(2).all(|w| w[1] == w[0] + 1), "a gap in the log: {lines:?}");
     assert!(nodes.from_outside("http://NODE1:8090/").contains("host="));
     docker.ok("stop -t 0 counter");
     assert_eq!(docker.inspect("counter")["State"]["ExitCode"], 137);

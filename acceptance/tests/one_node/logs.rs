@@ -64,7 +64,8 @@ fn logs_follow_until_the_end(nodes: &Nodes) {
     let mut lines = BufReader::new(follower.stdout.take().unwrap_or_else(|| panic!("no stdout"))).lines();
     let mut next = || lines.next().map(|l| l.unwrap_or_else(|e| panic!("read logs: {e}")));
     assert_eq!(next().as_deref(), Some("first"));
-    docker.ok("exec long touch /tmp/go");
+    // The container may end before the command has.
+    docker.try_run(["exec", "long", "touch", "/tmp/go"]);
     assert_eq!(next().as_deref(), Some("second"));
     assert_eq!(next(), None);
     assert!(acceptance::wait::finish(&mut follower).is_ok_and(|o| o.status.success()));
