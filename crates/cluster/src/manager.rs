@@ -36,6 +36,7 @@ use crate::rpc::status::{error_of, is_transport, never_connected};
 use crate::store::Store;
 use crate::store::shelf::Shelf;
 use gantry_model::id::NodeId;
+use gantry_model::node::NodeState;
 use gantry_planner::State;
 use hub::Hub;
 use std::sync::Arc;
@@ -48,6 +49,8 @@ use tonic::transport::Channel;
 
 /// How long a follower waits until it sees a write that the leader confirmed.
 const CATCH_UP: Duration = Duration::from_secs(5);
+/// How long the leader waits for an agent that is between two sessions.
+const RETURN: Duration = Duration::from_secs(2);
 
 /// A running manager. Clones are handles to the same manager.
 #[derive(Clone)]
@@ -269,6 +272,19 @@ impl Manager {
     /// Locks the changes of the store's membership.
     pub async fn membership(&self) -> tokio::sync::OwnedMutexGuard<()> {
         Arc::clone(&self.membership).lock_owned().await
+    }
+
+    /// Waits a moment for those of these nodes that have no session, and are not down. An agent opens a new session after an
+    /// election, and when its node is described anew.
+    async fn await_sessions(&self, nodes: Vec<NodeId>) {
+        let all = async {
+            for id in &nodes {
+                if self.store.read().node(id).is_some_and(|node| node.status.state != NodeState::Down) {
+                    self.hub.until_open(id).await;
+                }
+            }
+        };
+        let _late = tokio::time::timeout(RETURN, all).await;
     }
 
     /// Whether a node was removed from the cluster, so that its certificate is no longer accepted.

@@ -25,6 +25,8 @@ pub struct Hub {
     inner: Mutex<Inner>,
     settled: watch::Sender<u64>,
     waiting: watch::Sender<u64>,
+    /// Wakes those who wait for a session.
+    opened: Notify,
 }
 
 #[derive(Default)]
@@ -131,7 +133,19 @@ impl Hub {
             .insert(node.clone(), Session { id, sender, end, silent, progress, news: Arc::clone(&news) });
         inner.advance(&node, |progress| progress.told = Some(0));
         self.publish(&inner);
+        self.opened.notify_waiters();
         news
+    }
+
+    /// Waits until a node has a session.
+    pub async fn until_open(&self, node: &NodeId) {
+        loop {
+            let opened = self.opened.notified();
+            if self.sender(node).is_some() {
+                return;
+            }
+            opened.await;
+        }
     }
 
     /// Wakes the sessions of the nodes for which the state at this index may have news. The others count as told.

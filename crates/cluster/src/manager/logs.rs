@@ -215,6 +215,9 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
             let key = (task.node_id.clone(), request.marks.time(&task.id));
             orders.entry(key).or_default().push(task);
         }
+        if !request.options.follow {
+            manager.await_sessions(orders.keys().map(|(node, _)| node.clone()).collect()).await;
+        }
         for ((node, since), tasks) in orders {
             let ids: Vec<_> = tasks.iter().map(|task| (task.id.clone(), task.status.state)).collect();
             match ask_node(&manager, &request.options, &node, since, tasks).await {

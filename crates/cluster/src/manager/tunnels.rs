@@ -93,6 +93,7 @@ impl Manager {
     pub async fn invite(&self, invitation: Invitation) -> Result<()> {
         let refuse = |why| Error::unavailable(format!("node {}: {why}", invitation.node_id));
         let node = NodeId::parse(&invitation.node_id).map_err(|_| refuse("this is no id"))?;
+        self.await_sessions(vec![node.clone()]).await;
         let session = self.hub.sender(&node).ok_or_else(|| refuse("the node is not connected"))?;
         let message = SessionMessage { invitation: Some(invitation.clone()), ..SessionMessage::default() };
         match tokio::time::timeout(ARRIVAL, session.send(Ok(message))).await {

@@ -153,6 +153,27 @@ async fn logs_go_on_when_a_daemon_restarts_and_when_the_leader_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_between_two_sessions_is_waited_for() {
+    let mut one =
+        Machine::with("one", Timing { agent_heartbeat: Some(Duration::from_secs(5)), ..Timing::fast() })
+            .await;
+    one.found().await;
+    let worker = Machine::worker("two", &one).await;
+    one.cluster.create_service(service("web", "image", 2)).await.expect("create");
+    one.wait_running("web", 2).await;
+    // The worker tries again within half a second. The questions come before that.
+    one.stop().await;
+    one.start().await;
+    let logs = async {
+        let logs = one.cluster.service_logs("web", LogOptions::default()).await.expect("logs");
+        logs.count().await
+    };
+    let id = worker.id();
+    let (lines, connected) = tokio::join!(logs, one.cluster.connect(id.as_str()));
+    assert_eq!((lines, connected.map(drop).map_err(|error| error.message)), (2, Ok(())));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_leader_costs_less_than_five_seconds() {
     let (one, two, three) = three().await;
     one.cluster.create_service(service("web", "image", 6)).await.expect("create");
