@@ -11,7 +11,7 @@ use crate::job_trace;
 use crate::panel::Access;
 use crate::pull::Puller;
 use crate::rights::Gate;
-use crate::routes::{Locks, Subscriptions};
+use crate::routes::{Locks, Relays, Subscriptions};
 use crate::settings::Settings;
 use futures_util::{StreamExt, stream};
 use gantry_cluster::{Cluster, LocalNodeState};
@@ -101,6 +101,8 @@ pub struct Daemon {
     pub panel: Access,
     /// Who changes which application.
     pub applications: Locks,
+    /// The output that is on its way to attached clients.
+    pub relays: Relays,
     /// The outside schedulers that have subscribed here.
     pub schedulers: Subscriptions,
     /// Number of clients that are following events.

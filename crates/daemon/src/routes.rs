@@ -38,6 +38,7 @@ mod unsupported;
 mod volumes;
 
 pub use applications::Locks;
+pub use containers::Relays;
 pub(crate) use images::filter::labels as image_labels;
 pub(crate) use images::transfer::tags_of as image_tags;
 pub(crate) use networks::find as find_network;

@@ -335,6 +335,7 @@ async fn open(
         collector: Collector::default(),
         panel,
         applications: crate::routes::Locks::default(),
+        relays: crate::routes::Relays::default(),
         schedulers: crate::routes::Subscriptions::default(),
         listeners,
     };

@@ -6,6 +6,7 @@ mod lifecycle;
 pub(super) mod logs;
 mod mesh;
 mod process;
+mod relays;
 mod view;
 
 use crate::daemon::{Daemon, Shared};
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 pub(super) use lifecycle::size as lifecycle_size;
+pub use relays::Relays;
 pub(super) use view::{STORAGE_DRIVER, summary};
 
 /// The endpoints.

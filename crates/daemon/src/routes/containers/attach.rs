@@ -39,10 +39,10 @@ pub(super) async fn websocket(
 }
 
 async fn open(daemon: &Shared, id: &str, options: AttachOptions) -> Result<(Attachment, InputEnd), ApiError> {
-    let spec = daemon.engine.containers.get(id)?.spec;
+    let view = daemon.engine.containers.get(id)?;
     let attachment = daemon.engine.processes.attach(id, options).await?;
-    let at_end = if spec.stdin_once && !spec.tty { InputEnd::Close } else { InputEnd::Detach };
-    Ok((attachment, at_end))
+    let at_end = if view.spec.stdin_once && !view.spec.tty { InputEnd::Close } else { InputEnd::Detach };
+    Ok((daemon.relays.count(view.id.as_str(), attachment), at_end))
 }
 
 fn options(call: &Call) -> Result<AttachOptions, ApiError> {

@@ -126,8 +126,11 @@ pub(super) async fn wait(daemon: Shared, Pinned(id): Pinned, call: Call) -> Repl
         Some(other) => return Err(ApiError::bad_request(format!("invalid condition: {other:?}"))),
     };
     let wait = daemon.engine.containers.wait(&id, condition)?;
+    let id = daemon.engine.containers.get(&id).map_or(id, |view| view.id.to_string());
     let answer = async move {
-        let response = match wait.done().await {
+        let ended = wait.done().await;
+        daemon.relays.flushed(&id).await;
+        let response = match ended {
             // The start request already reports why a start failed. Here the client would print it a second
             // time.
             Ok(exit) => WaitResponse { status_code: i64::from(exit.code), error: None },
