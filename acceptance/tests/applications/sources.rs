@@ -167,6 +167,12 @@ secrets: {token: {file: '${TOKEN:-./conf/token}'}}
     bench.nodes.docker(1).ok("rmi -f boxed-web");
     let packed = std::fs::read(&file).unwrap_or_else(|e| panic!("read {file}: {e}"));
     assert!(!packed.windows(6).any(|part| part == b"geheim"), "secrets stay where they are");
+    let release = b"boxed-web:release-";
+    assert!(!packed.windows(release.len()).any(|part| part == release), "earlier releases stay, too");
+    let bare = bench.nodes.path("app/bare").display().to_string();
+    let waits = bench.gantry().try_run(["compose", "install", "-q", &file, &bare]);
+    let told = format!("run `gantry up` in {bare}:\n  {bare}/conf/token (secret token)");
+    assert!(waits.code != 0 && waits.err.contains(&told), "{}", waits.err);
     let folder = bench.nodes.path("app/elsewhere").display().to_string();
     let token = bench.write("new", "another secret").display().to_string();
     bench.gantry().ok(&format!("compose install -q --set PORT=8090 --set TOKEN={token} {file} {folder}"));

@@ -91,6 +91,11 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if !arguments.quiet {
         eprintln!("{}: {}", source.name, recipe.kind);
     }
+    for name in recipe.copied_secrets(&source.folder) {
+        eprintln!(
+            "WARNING: the Dockerfile copies {name} with the whole folder. Name it in .dockerignore to keep it out of the image"
+        );
+    }
     let mut arguments = arguments;
     if arguments.publish.is_none() {
         arguments.publish = present_port(&source.name, context).await;

@@ -17,6 +17,7 @@ use crate::terminal::interrupted;
 use clap::Args;
 use gantry_compose::model::MountKind;
 use gantry_compose::{Host, Project, Unreadable, Variables};
+use gantry_model::reference::Reference;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read, Write};
@@ -97,7 +98,7 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
     pack(&project, &recorder.0.into_inner(), &mut packed)?;
     let names: BTreeSet<String> =
         project.services.keys().map(|key| images::name(&project, key)).chain(mounted).collect();
-    let query = names.iter().fold(Query::new(), |query, name| query.set("names", name));
+    let query = names.iter().fold(Query::new(), |query, name| query.set("names", tagged(name)));
     let answer = context.client.send(Call::get("/images/get").query(query)).await?;
     let images = frames::reader(answer);
     tokio::select! {
@@ -108,6 +109,11 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
         table::line(&output.display().to_string());
     }
     Ok(())
+}
+
+/// The name with its tag. Without one, `save` takes all tags, also those of earlier releases.
+fn tagged(name: &str) -> String {
+    Reference::parse(name).map_or_else(|_| name.to_owned(), |name| name.with_default_tag().familiar())
 }
 
 /// The files of the application as the beginning of an archive, without its end.
@@ -178,16 +184,14 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     let Unpacked { name, partial, .. } = &unpacked;
     remember(partial.path(), &arguments.set)?;
     // What is missing is said before anything is kept.
-    if let Err(error) =
-        project::read(Files::of_folder(partial.path(), name.clone()), Vec::new(), context).await
-    {
-        return Err(match error {
-            Error::Compose(_) => {
-                Error::Stream(format!("{}\nGive variables with --set NAME=VALUE", error.sentence()))
-            }
-            error => error,
-        });
-    }
+    let read = project::read(Files::of_folder(partial.path(), name.clone()), Vec::new(), context).await;
+    let project = read.map_err(|error| match error {
+        Error::Compose(_) => {
+            Error::Stream(format!("{}\nGive variables with --set NAME=VALUE", error.sentence()))
+        }
+        error => error,
+    })?;
+    let missing = unpacked.missing_secrets(&project);
     let mut words = vec![format!("--input={}", path.display())];
     words.extend(arguments.quiet.then(|| "--quiet".to_owned()));
     tokio::select! {
@@ -195,9 +199,17 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
         error = interrupted() => return Err(error),
     }
     let (name, folder) = unpacked.keep()?;
+    let advice = (!missing.is_empty()).then(|| {
+        let (folder, missing) = (folder.display(), missing.join("\n  "));
+        format!("{name} is unpacked, but has no secrets yet. Write these files, then run `gantry up` in {folder}:\n  {missing}")
+    });
     if arguments.no_up {
+        advice.iter().filter(|_| !arguments.quiet).for_each(|advice| eprintln!("{advice}"));
         table::line(&folder.display().to_string());
         return Ok(());
+    }
+    if let Some(advice) = advice {
+        return Err(Error::Stream(advice));
     }
     let mut words = vec!["--no-build".to_owned(), "--pull=missing".to_owned()];
     words.extend(arguments.quiet.then(|| "--quiet".to_owned()));
@@ -212,6 +224,18 @@ struct Unpacked {
 }
 
 impl Unpacked {
+    /// The files of secrets that are not there, as they will be called, each with its key.
+    fn missing_secrets(&self, project: &Project) -> Vec<String> {
+        let secrets =
+            project.secrets.iter().filter(|(_, secret)| !secret.external && !secret.file.is_empty());
+        let files = secrets.map(|(key, secret)| (key, Path::new(&secret.file)));
+        let shown = |(key, file): (&String, &Path)| {
+            let file = self.folder.join(file.strip_prefix(self.partial.path()).unwrap_or(file));
+            format!("{} (secret {key})", file.display())
+        };
+        files.filter(|(_, file)| !file.exists()).map(shown).collect()
+    }
+
     /// Puts the files into their folder.
     fn keep(self) -> Result<(String, PathBuf)> {
         let partial = self.partial.keep();

@@ -3,6 +3,7 @@
 mod languages;
 
 use crate::error::{Error, Result};
+use gantry_dockerfile::ignore::Patterns;
 use std::path::Path;
 
 /// How a source becomes an image.
@@ -72,6 +73,30 @@ impl Recipe {
         }
         languages::recognise(&tree).ok_or_else(|| Error::Stream(unknown(folder)))
     }
+
+    /// Those of `.env` and `.git` that get into the image, because the source's own Dockerfile copies the whole folder.
+    pub fn copied_secrets(&self, folder: &Path) -> Vec<&'static str> {
+        let tree = Tree(folder);
+        let list = ["Dockerfile.dockerignore", ".dockerignore"].into_iter().find(|name| tree.has(name));
+        let ignored = list.and_then(|name| Patterns::read(tree.read(name).as_bytes()).ok());
+        let is_copied = |name: &&str| {
+            tree.has(name)
+                && !ignored.as_ref().is_some_and(|ignored| ignored.matches(name))
+                && self.dockerfile.lines().any(|line| copies_with_folder(line, name))
+        };
+        [".env", ".git"].into_iter().filter(is_copied).collect()
+    }
+}
+
+/// Whether a line of a Dockerfile copies the whole context, and does not leave this name out.
+fn copies_with_folder(line: &str, name: &str) -> bool {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    let [instruction, sources @ .., _target] = words.as_slice() else { return false };
+    let spares =
+        |word: &&str| word.starts_with("--from") || (word.starts_with("--exclude") && word.ends_with(name));
+    ["COPY", "ADD"].contains(&instruction.to_uppercase().as_str())
+        && sources.iter().any(|word| [".", "./", "*"].contains(&word.trim_matches(['[', '"', ','])))
+        && !sources.iter().any(spares)
 }
 
 /// The port that a Dockerfile exposes last, in its last stage.
@@ -137,6 +162,24 @@ mod tests {
             std::fs::write(path, text).unwrap();
         }
         Recipe::find(folder.path())
+    }
+
+    #[test]
+    fn secrets_that_a_dockerfile_copies_are_found() {
+        for (line, ignored, copied) in [
+            ("COPY . .", "", &[".env"][..]),
+            (r#"add --chown=1 [".", "/app"]"#, "other", &[".env"]),
+            ("COPY . .", ".e*", &[]),
+            ("COPY --exclude=**/.env . .", "", &[]),
+            ("COPY --from=build . .", "", &[]),
+            ("COPY page .", "", &[]),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            for (name, text) in [("Dockerfile", line), (".dockerignore", ignored), (".env", "A=1")] {
+                std::fs::write(folder.path().join(name), text).unwrap();
+            }
+            assert_eq!(Recipe::find(folder.path()).unwrap().copied_secrets(folder.path()), copied, "{line}");
+        }
     }
 
     #[test]
