@@ -102,9 +102,7 @@ impl Planner<'_> {
                     Err("Gantry can't encrypt networks yet".to_owned())
                 }
                 Some(other) => Err(format!("Gantry's network {other} has the same addresses")),
-                None if spec.driver == "overlay" || drivers::names().contains(&&*spec.driver) => {
-                    Ok(action(&spec))
-                }
+                None if drivers::names().contains(&&*spec.driver) => Ok(action(&spec)),
                 None => Err(format!("its driver {} is a plug-in, and those are not taken over", spec.driver)),
             };
             if self.list(Kind::Network, &spec.name, None, verdict) {
