@@ -7,7 +7,7 @@ use acceptance::wait;
 use serde_json::Value;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 pub const CASES: &[Case<Bench>] = &[
@@ -239,24 +239,21 @@ secrets: {{s: {{environment: PATH}}}}
 struct Vendor(PathBuf);
 
 impl Vendor {
-    fn new() -> Self {
-        let path = Path::new("/var/run/cdi/gantry-acceptance.yaml");
+    fn new(bench: &Bench) -> Self {
+        let path = bench.devices.path().join("gpu.yaml");
         let text = "cdiVersion: 0.6.0
 kind: gantry.test/gpu
 devices:
 - {name: '0', containerEdits: {env: [GPU=0], deviceNodes: [{path: /dev/gpu0, hostPath: /dev/null}]}}
 ";
-        let written = std::fs::create_dir_all("/var/run/cdi").and_then(|()| std::fs::write(path, text));
-        written.unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
-        Self(path.to_owned())
+        std::fs::write(&path, text).unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
+        Self(path)
     }
 }
 
 impl Drop for Vendor {
     fn drop(&mut self) {
         let _removed = std::fs::remove_file(&self.0);
-        // Others may have files there.
-        let _removed = std::fs::remove_dir("/var/run/cdi");
     }
 }
 
@@ -274,7 +271,7 @@ fn outside(bench: &Bench) {
         "bin/cloud",
         "case $4 in up) echo '{\"type\":\"setenv\",\"message\":\"URL=db://far\"}';; esac",
     );
-    let _vendor = Vendor::new();
+    let _vendor = Vendor::new(bench);
     wait::until("each node has told of its device", Duration::from_secs(20), || {
         let nodes = bench.nodes.docker(1).list("nodes").unwrap_or_default();
         let lacks = |node: &&Value| node["Description"]["Engine"]["GantryDevices"][0] != "gantry.test/gpu=0";
@@ -379,7 +376,7 @@ configure ai/small:1
 }
 
 fn builds(bench: &Bench) {
-    bench.write("web/Dockerfile", "FROM base\nCOPY page /page\nCMD [\"sleep\", \"1000\"]\n");
+    bench.write("web/Dockerfile", "FROM base\nCOPY page /page\n");
     bench.write("web/page", "one");
     let text = "services:
   base:

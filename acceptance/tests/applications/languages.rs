@@ -6,7 +6,6 @@
 use crate::Bench;
 use crate::proxy::Proxy;
 use acceptance::cluster::SOON;
-use acceptance::nodes::Nodes;
 use acceptance::packages::{download, once, printed};
 use acceptance::request;
 use acceptance::suite::Case;
@@ -49,7 +48,7 @@ const COMPILERS: System = (
 
 /// A node of its own, because the images stay.
 pub fn bench() -> Bench {
-    Bench::new(Nodes::up("apps", 1))
+    Bench::new(1)
 }
 
 /// Gives the node a Debian under this name.

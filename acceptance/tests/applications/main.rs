@@ -17,14 +17,17 @@ mod specification;
 mod updates;
 
 use acceptance::docker::{Answer, Docker};
-use acceptance::nodes::Nodes;
+use acceptance::nodes::{Nodes, Setup};
 use acceptance::suite::{self, Case, Fixture};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use tempfile::TempDir;
 
 /// A node with the sample image.
 pub struct Bench {
     nodes: Nodes,
+    /// The daemons' folder for descriptions of devices. In the host's own, the nodes of other suites would find them too.
+    devices: TempDir,
 }
 
 impl Fixture for Bench {
@@ -35,9 +38,12 @@ impl Fixture for Bench {
 }
 
 impl Bench {
-    fn new(nodes: Nodes) -> Self {
+    fn new(count: usize) -> Self {
+        let devices = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder for devices: {e}"));
+        let flag = format!("--cdi-spec-dir={}", devices.path().display());
+        let nodes = Setup::new("apps", count).flags(&[&flag]).up();
         nodes.import_quick_to_stop(1);
-        Self { nodes }
+        Self { nodes, devices }
     }
 
     /// The client of the node on which a container is. Where its successor runs elsewhere, that node counts.
@@ -122,8 +128,8 @@ const ALONE: [&[Case<Bench>]; 6] =
 
 fn main() -> ExitCode {
     let all: Vec<Case<Bench>> = ALONE.into_iter().chain(EVERYWHERE).flatten().copied().collect();
-    let alone = suite::run("applications", || Bench::new(Nodes::up("apps", 1)), &all);
-    let three = || Bench::new(Nodes::up("apps", 3));
+    let alone = suite::run("applications", || Bench::new(1), &all);
+    let three = || Bench::new(3);
     let together = suite::run("applications on three nodes", three, &EVERYWHERE.concat());
     let built = suite::run("applications without a Dockerfile", languages::bench, &languages::cases());
     [alone, together].into_iter().find(|code| *code != ExitCode::SUCCESS).unwrap_or(built)

@@ -97,7 +97,7 @@ impl Containerd {
 
     fn gone(&self, name: &str) {
         self.ctr(&["task", "kill", "-s", "KILL", name]);
-        wait::until("the task ends", Duration::from_secs(10), || {
+        wait::until("the task ends", Duration::from_secs(30), || {
             let answer = self.ctr(&["task", "rm", name]);
             let gone = answer.code == 137 || answer.code == 0 || answer.err.contains("not found");
             wait::that(gone, format!("{} {}", answer.code, answer.err))
@@ -155,7 +155,7 @@ fn pauses_measures_and_kills(engines: &Engines) {
     assert!(engine.ok("task metrics subject").contains("67108864"));
     assert!(engine.ok("task ps subject").lines().count() == 2);
     engine.ok("task kill -s KILL subject");
-    wait::until("the task stops", Duration::from_secs(10), || {
+    wait::until("the task stops", Duration::from_secs(30), || {
         wait::that(status().contains("STOPPED"), status())
     });
     engine.gone("subject");

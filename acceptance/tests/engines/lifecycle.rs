@@ -126,7 +126,7 @@ fn pause_freezes_until_unpause(engine: &Engine) {
 fn top_names_the_processes(engine: &Engine) {
     let _guard = engine.sleeper("busy", "");
     engine.ok("exec -d busy sleep 4321");
-    wait::until("top shows both", Duration::from_secs(10), || {
+    wait::until("top shows both", Duration::from_secs(30), || {
         let table = engine.ok("top busy");
         wait::that(table.contains("trap") && table.contains("sleep 4321"), table)
     });

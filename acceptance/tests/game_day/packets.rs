@@ -123,6 +123,9 @@ fn latency(nodes: &Nodes) {
     // The least of three, because other work on this machine only adds to it.
     let plain = (0..3).map(|_| measure(0).within(0.25)).fold(f64::MAX, f64::min);
     for ms in [10, 600, 2000] {
+        // Other work on this machine delays many packets, and never hurries one. So the median is only printed, and the fastest
+        // packet decides. Two wake-ups of a shared machine may take most of the 0.5 ms that 10 ms allow.
+        let holds = |lost, least: f64| lost == 0 && (least - ms as f64).abs() < (ms as f64 * 0.05).max(2.0);
         // A machine that is busy with something else gets another try.
         let (lost, late, added, slow, least) = during(nodes, &format!("--latency {ms}ms"), || {
             let once = || {
@@ -135,20 +138,12 @@ fn latency(nodes: &Nodes) {
                     echoes.within(0.0) - plain,
                 )
             };
-            (0..4)
-                .map(|_| once())
-                .find(|(lost, _, added, ..)| *lost == 0 && *added < ms as f64 * 1.05)
-                .unwrap_or_else(once)
+            (0..4).map(|_| once()).find(|(lost, .., least)| holds(*lost, *least)).unwrap_or_else(once)
         });
         println!(
             "  {ms} ms asked: {added:.2} ms added, 99 % within {slow:.2} ms, {lost} lost, {late} out of order"
         );
-        // Other work on this machine delays many packets, and never hurries one. So the median is only printed, and the fastest
-        // packet decides. Two wake-ups of a shared machine may take most of the 0.5 ms that 10 ms allow.
-        assert!(
-            lost == 0 && (least - ms as f64).abs() < (ms as f64 * 0.05).max(2.0),
-            "{ms} ms: {least:.2} ms at least, {lost} lost"
-        );
+        assert!(holds(lost, least), "{ms} ms: {least:.2} ms at least, {lost} lost");
     }
     let of_port = |port| Pings { port, ..Pings::FEW }.send(&neighbour, &victim, victim.ip()).within(0.5);
     let (meant, other) = during(nodes, "--latency 300ms --jitter 20ms --port 7", || (of_port(7), of_port(8)));

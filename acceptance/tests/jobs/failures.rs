@@ -89,7 +89,7 @@ fn monitor(nodes: &Nodes) {
 }
 
 fn missed(nodes: &Nodes) {
-    let first = Timestamp::now() + SignedDuration::from_secs(6);
+    let first = Timestamp::now() + SignedDuration::from_secs(10);
     let times = [0, 1, 2].map(|later| format!("-s {}", first + SignedDuration::from_secs(later))).join(" ");
     create(nodes, "all", &format!("{times} --missed all"), "true");
     create(nodes, "last", &times, "true");

@@ -47,9 +47,9 @@ fn retries(nodes: &Nodes) {
         .collect();
     assert!(ends[1] - ends[0] >= 1000 && ends[2] - ends[1] >= 2000, "{ends:?}");
     assert_eq!(ok(nodes, "history --format {{.Attempt}}:{{.ExitCode}} flaky 1"), "1:7\n2:7\n3:7");
-    create(nodes, "slow", "--timeout 1s", "echo begun; sleep 600");
+    create(nodes, "slow", "--timeout 3s", "echo begun; sleep 600");
     let ran = job(nodes, "run slow");
-    has(&(ran.out + &ran.err), &["begun", "it took longer than 1s"]);
+    has(&(ran.out + &ran.err), &["begun", "it took longer than 3s"]);
 }
 
 fn priorities(nodes: &Nodes) {

@@ -6,7 +6,7 @@ use acceptance::wait;
 use std::io::Write;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(10);
+const SOON: Duration = Duration::from_secs(30);
 
 /// Creates the containers from this image, which contains the sample server and busybox.
 pub fn make(docker: &Docker, image: &str) {

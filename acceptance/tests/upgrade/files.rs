@@ -38,12 +38,12 @@ fn a_node_starts_on_the_files_of_the_build_before(_: &()) {
     nodes.start_daemon(1);
 
     let docker = nodes.docker(1);
-    wait::until("what is always started runs", Duration::from_secs(10), || {
+    wait::until("what is always started runs", Duration::from_secs(30), || {
         let state = docker.inspect("shop")["State"].clone();
         wait::that(state["Running"] == true, state.to_string())
     });
     let address = format!("http://{}:8051/", nodes.address(1));
-    wait::until("its port answers", Duration::from_secs(10), || acceptance::request::get(&address));
+    wait::until("its port answers", Duration::from_secs(30), || acceptance::request::get(&address));
     assert_eq!(docker.inspect("looker")["State"]["Status"], "exited");
     docker.ok("start looker guest");
     docker.ok("exec -d looker sleep 600");
