@@ -271,12 +271,8 @@ fn outside(bench: &Bench) {
         "bin/cloud",
         "case $4 in up) echo '{\"type\":\"setenv\",\"message\":\"URL=db://far\"}';; esac",
     );
-    let _vendor = Vendor::new(bench);
-    wait::until("each node has told of its device", Duration::from_secs(20), || {
-        let nodes = bench.nodes.docker(1).list("nodes").unwrap_or_default();
-        let lacks = |node: &&Value| node["Description"]["Engine"]["GantryDevices"][0] != "gantry.test/gpu=0";
-        wait::that(!nodes.iter().any(|node| lacks(&node)), format!("{nodes:?}"))
-    });
+    let vendor = Vendor::new(bench);
+    await_devices(bench, &["gantry.test/gpu=0"]);
     let text = "services:
   db: {provider: {type: cloud, options: {size: 5}}}
   a:
@@ -330,6 +326,20 @@ compose metadata
 compose --project-name app down --size=5 db
 "
     );
+    drop(vendor);
+    await_devices(bench, &[]);
+}
+
+/// Waits until each node has told the managers of these devices, and of no others.
+fn await_devices(bench: &Bench, wanted: &[&str]) {
+    wait::until("each node has told of its devices", Duration::from_secs(20), || {
+        let nodes = bench.nodes.docker(1).list("nodes")?;
+        let has_them = |node: &Value| {
+            let told = node["Description"]["Engine"]["GantryDevices"].as_array().into_iter().flatten();
+            told.filter_map(Value::as_str).eq(wanted.iter().copied())
+        };
+        wait::that(nodes.iter().all(has_them), format!("{nodes:?}"))
+    });
 }
 
 fn models(bench: &Bench) {
