@@ -18,6 +18,7 @@ pub const CASES: &[Case<Nodes>] = &[
     ("a_websocket_is_a_containers_terminal", a_websocket_is_a_containers_terminal),
     ("clients_that_never_read_leave_no_memory_behind", clients_that_never_read_leave_no_memory_behind),
     ("a_wait_may_come_after_the_removal", a_wait_may_come_after_the_removal),
+    ("a_wait_answers_after_the_output", a_wait_answers_after_the_output),
 ];
 
 /// The pause is longer than any time-out that a server might use for a slow reader, and there is more output
@@ -60,6 +61,29 @@ fn post(path: &str, body: &str) -> String {
 fn exec(socket: &Path, container: &str, body: &str) -> String {
     let made = http::request(socket, "POST", &format!("/v1.51/containers/{container}/exec"), body);
     made.json()["Id"].as_str().unwrap_or_else(|| panic!("{made:?}")).to_owned()
+}
+
+/// dockerode reads no more once `wait` has answered. The order is a race without care, so it is tried often.
+fn a_wait_answers_after_the_output(nodes: &Nodes) {
+    let docker = nodes.docker(1);
+    for _ in 0..20 {
+        let id = docker.ok(&format!("create --network none {IMAGE} echo last"));
+        let path = |end: &str| format!("/v1.51/containers/{id}/{end}");
+        let mut client = UnixStream::connect(docker.socket()).expect("a connection");
+        client.write_all(post(&path("attach?stream=1&stdout=1"), "").as_bytes()).expect("a request");
+        let mut head = BufReader::new(&client).lines().map_while(Result::ok);
+        assert!(head.any(|line| line.is_empty()), "no attachment");
+        for act in ["start", "wait"] {
+            assert!(http::request(docker.socket(), "POST", &path(act), "").status < 300, "{act}");
+        }
+        let mut output = Vec::new();
+        let ended = client.set_nonblocking(true).and_then(|()| client.read_to_end(&mut output));
+        assert!(
+            ended.is_ok() && output.ends_with(b"last\n"),
+            "{ended:?}: {}",
+            String::from_utf8_lossy(&output)
+        );
+    }
 }
 
 fn output_reaches_clients_that_do_not_upgrade(nodes: &Nodes) {

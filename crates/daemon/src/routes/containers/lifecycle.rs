@@ -10,6 +10,7 @@ use gantry_api::container::{WaitError, WaitResponse};
 use gantry_engine::{ErrorKind, RemoveOptions, WaitCondition};
 use gantry_model::container::StopTimeout;
 use http::{HeaderMap, StatusCode, header};
+use jiff::Timestamp;
 
 pub(super) async fn start(daemon: Shared, Pinned(id): Pinned, call: Call, headers: HeaderMap) -> Reply {
     if has_body(&headers) {
@@ -129,7 +130,12 @@ pub(super) async fn wait(daemon: Shared, Pinned(id): Pinned, call: Call) -> Repl
     let id = daemon.engine.containers.get(&id).map_or(id, |view| view.id.to_string());
     let answer = async move {
         let ended = wait.done().await;
-        daemon.relays.flushed(&id).await;
+        // The output of a container that is gone may still be on its way. One that never ran has none.
+        let end =
+            daemon.engine.containers.get(&id).map_or(Some(Timestamp::now()), |view| view.state.finished_at);
+        if let Some(end) = end {
+            daemon.relays.flushed(&id, end).await;
+        }
         let response = match ended {
             // The start request already reports why a start failed. Here the client would print it a second
             // time.

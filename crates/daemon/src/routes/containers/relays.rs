@@ -4,11 +4,12 @@
 
 use futures_util::StreamExt;
 use gantry_engine::Attachment;
+use jiff::Timestamp;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// So long a client that does not read holds up the answer to `wait`, as with Docker.
+/// So long after a container's end, a client that does not read holds up the answer to `wait`.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// How many attachments each container has, by its id.
@@ -36,10 +37,14 @@ impl Relays {
         Attachment { output: Box::pin(output), ..attachment }
     }
 
-    /// Waits a short time until the clients of a container have been sent everything.
-    pub(super) async fn flushed(&self, container: &str) {
+    /// Waits until the clients of a container that ended at this time have been sent everything. Later, an attachment is
+    /// that of a slow client, or it waits for the next start.
+    pub(super) async fn flushed(&self, container: &str, ended: Timestamp) {
+        let rest = PATIENCE.saturating_sub(Timestamp::now().duration_since(ended).unsigned_abs());
         let mut open = self.0.subscribe();
-        let _late = tokio::time::timeout(PATIENCE, open.wait_for(|open| !open.contains_key(container))).await;
+        if !rest.is_zero() {
+            let _late = tokio::time::timeout(rest, open.wait_for(|open| !open.contains_key(container))).await;
+        }
     }
 }
 
@@ -66,12 +71,17 @@ mod tests {
             relays.count(container, Attachment { tty: false, input: None, output })
         };
         let (first, second, _other) = (attach("a"), attach("a"), attach("b"));
-        let mut flushed = std::pin::pin!(relays.flushed("a"));
+        let mut flushed = std::pin::pin!(relays.flushed("a", Timestamp::now()));
         drop(first);
         assert_eq!(flushed.as_mut().now_or_never(), None);
         drop(second);
         assert_eq!(flushed.now_or_never(), Some(()));
-        // A client that never reads is not waited for.
-        relays.flushed("b").await;
+        assert_eq!(
+            relays.flushed("b", Timestamp::now() - PATIENCE).now_or_never(),
+            Some(()),
+            "that was long ago"
+        );
+        // A client that never reads is given up.
+        relays.flushed("b", Timestamp::now()).await;
     }
 }
