@@ -149,8 +149,7 @@ fn package(bench: &Bench) {
     bench.write("conf/token", "geheim");
     bench.write(".env", "UNUSED=geheim");
     std::os::unix::fs::symlink("../.env", bench.nodes.path("app/conf/link")).expect("a link");
-    let text = "name: boxed
-services:
+    let text = "services:
   web:
     build: {dockerfile_inline: \"FROM sample:1\\nRUN echo built > /built\\n\"}
     command: [/bin/busybox, httpd, -f, -p, '80', -h, /www]
@@ -164,15 +163,20 @@ secrets: {token: {file: '${TOKEN:-./conf/token}'}}
     let answer = bench.compose(&["export", "-q", "-o", &file]);
     assert_eq!(answer.code, 0, "{}", answer.err);
     assert_eq!(bench.compose(&["down", "-q"]).code, 0);
-    bench.nodes.docker(1).ok("rmi -f boxed-web");
+    bench.nodes.docker(1).ok("rmi -f app-web");
     let packed = std::fs::read(&file).unwrap_or_else(|e| panic!("read {file}: {e}"));
     assert!(!packed.windows(6).any(|part| part == b"geheim"), "secrets stay where they are");
-    let release = b"boxed-web:release-";
+    let release = b"app-web:release-";
     assert!(!packed.windows(release.len()).any(|part| part == release), "earlier releases stay, too");
     let bare = bench.nodes.path("app/bare").display().to_string();
     let waits = bench.gantry().try_run(["compose", "install", "-q", &file, &bare]);
     let told = format!("run `gantry up` in {bare}:\n  {bare}/conf/token (secret token)");
     assert!(waits.code != 0 && waits.err.contains(&told), "{}", waits.err);
+    bench.write("bare/conf/token", "a secret");
+    let gantry = |words: &str| bench.gantry().ok(&format!("compose -f {bare}/compose.yaml {words}"));
+    gantry("up -q --no-build");
+    assert_eq!(gantry("exec -T web cat /run/secrets/token"), "a secret");
+    gantry("down -q");
     let folder = bench.nodes.path("app/elsewhere").display().to_string();
     let token = bench.write("new", "another secret").display().to_string();
     bench.gantry().ok(&format!("compose install -q --set PORT=8090 --set TOKEN={token} {file} {folder}"));

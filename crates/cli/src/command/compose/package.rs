@@ -182,7 +182,7 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     let open = || std::fs::File::open(path).map_err(Error::io(format!("open {}", path.display())));
     let unpacked = unpack(open()?, arguments.folder.as_deref(), path)?;
     let Unpacked { name, partial, .. } = &unpacked;
-    remember(partial.path(), &arguments.set)?;
+    remember(partial.path(), name, &arguments.set)?;
     // What is missing is said before anything is kept.
     let read = project::read(Files::of_folder(partial.path(), name.clone()), Vec::new(), context).await;
     let project = read.map_err(|error| match error {
@@ -300,11 +300,8 @@ fn unpack(file: impl Read, folder: Option<&Path>, shown: &Path) -> Result<Unpack
     Ok(Unpacked { name, folder, partial })
 }
 
-/// Keeps the given values, so that the next `gantry up` has them, too.
-fn remember(folder: &Path, values: &[String]) -> Result<()> {
-    if values.is_empty() {
-        return Ok(());
-    }
+/// Keeps the application's name and the given values, so that the next `gantry up` has them, too.
+fn remember(folder: &Path, application: &str, values: &[String]) -> Result<()> {
     let mut text = String::new();
     for value in values {
         let (name, value) = value
@@ -312,6 +309,8 @@ fn remember(folder: &Path, values: &[String]) -> Result<()> {
             .ok_or_else(|| Error::invalid(format!("--set {value:?}: expected NAME=VALUE")))?;
         text.push_str(&format!("{name}='{}'\n", value.replace('\\', "\\\\").replace('\'', "\\'")));
     }
+    // The folder may have another name, and the images that were built carry this one.
+    text.push_str(&format!("COMPOSE_PROJECT_NAME={application}\n"));
     let path = folder.join(".env");
     let mut options = std::fs::OpenOptions::new();
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);

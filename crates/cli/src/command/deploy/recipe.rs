@@ -80,7 +80,8 @@ impl Recipe {
         let list = ["Dockerfile.dockerignore", ".dockerignore"].into_iter().find(|name| tree.has(name));
         let ignored = list.and_then(|name| Patterns::read(tree.read(name).as_bytes()).ok());
         let is_copied = |name: &&str| {
-            tree.has(name)
+            self.is_own
+                && tree.has(name)
                 && !ignored.as_ref().is_some_and(|ignored| ignored.matches(name))
                 && self.dockerfile.lines().any(|line| copies_with_folder(line, name))
         };
@@ -180,6 +181,12 @@ mod tests {
             }
             assert_eq!(Recipe::find(folder.path()).unwrap().copied_secrets(folder.path()), copied, "{line}");
         }
+        let folder = tempfile::tempdir().unwrap();
+        ["index.php", ".env"].iter().for_each(|name| std::fs::write(folder.path().join(name), "").unwrap());
+        assert!(
+            Recipe::find(folder.path()).unwrap().copied_secrets(folder.path()).is_empty(),
+            "ours leave it out"
+        );
     }
 
     #[test]
