@@ -21,8 +21,9 @@ const OF_CRATES: [&str; 4] = ["test", "--workspace", "--exclude", "acceptance"];
 /// The conformance suite also runs with these. That shows that it tests the specification and not Gantry's behaviour.
 const OTHER_RUNTIMES: [&str; 2] = ["/usr/sbin/runc", "/usr/bin/crun"];
 
-/// These suites run alone. They hold Gantry to times and rates. In `oci`, crun changes the owner of the host's /dev/null.
-const ALONE: [&str; 6] = ["classes", "cluster", "cluster_faults", "game_day", "handover", "oci"];
+/// These suites run alone. Most hold Gantry to times and rates. `builds` has a fork bomb, which would starve its neighbours. In `oci`,
+/// crun changes the owner of the host's /dev/null.
+const ALONE: [&str; 7] = ["builds", "classes", "cluster", "cluster_faults", "game_day", "handover", "oci"];
 /// The name of the crates' tests among the suites.
 const CRATES: &str = "the crates' tests";
 /// The lanes begin with these. The others are short, so all lanes end together. The crates' tests may still be compiled at first.
@@ -36,7 +37,7 @@ const LONGEST: [&str; 11] = [
     "switching",
     "front",
     "rights",
-    "builds",
+    "one_node",
     "package",
 ];
 
@@ -58,46 +59,45 @@ pub fn run_all(args: &[String]) -> Outcome {
         compile_suites().map(|suites| (built, suites))
     })?;
     if let Some(at) = args.iter().position(|a| a == "--acceptance") {
-        // Who chooses cases wants to see each as it ends.
         let choice = Choice::read(&args[at + 1..])?;
-        for (name, executable) in &suites {
-            run_alone(name, || choice.command(&built, executable), &mut steps)?;
-        }
-        return steps.outcome();
-    }
-    // Its errors are printed when it is repeated in its lane.
-    let compiling = when_idle(cargo().args(OF_CRATES).arg("--no-run")).stderr(Stdio::null()).spawn();
-    let ran = run_everything(&built, &suites, &mut steps);
-    drop(compiling.and_then(|mut child| child.wait()));
-    steps.print_times();
-    ran.and(steps.outcome())
-}
-
-fn run_everything(built: &Built, suites: &BTreeMap<String, PathBuf>, steps: &mut Steps) -> Outcome {
-    let (all, mut together) = (Choice::default(), Vec::new());
-    for (name, executable) in suites {
-        if ALONE.contains(&name.as_str()) {
-            run_alone(name, || all.command(built, executable), steps)?;
-        } else {
-            together.push((name.as_str(), all.command(built, executable)?));
-        }
+        return run_suites(&built, &suites, &choice, None, &mut steps).and_then(|()| steps.outcome());
     }
     let mut crates = cargo();
     // With root privileges the crates' tests create namespaces, interfaces and cgroups. More threads would disturb their timing on
     // two cores.
     built.export(crates.args(OF_CRATES).args(["--no-fail-fast", "--", "--test-threads", "2"]));
     limit::put_on(&mut crates)?;
-    together.push((CRATES, crates));
-    together.sort_by_key(|(name, _)| LONGEST.iter().position(|long| long == name).unwrap_or(LONGEST.len()));
-    steps.run_in_lanes(together);
-    Ok(())
+    // Its errors are printed when it is repeated in its lane.
+    let compiling = when_idle(cargo().args(OF_CRATES).arg("--no-run")).stderr(Stdio::null()).spawn();
+    let ran = run_suites(&built, &suites, &Choice::default(), Some(crates), &mut steps);
+    drop(compiling.and_then(|mut child| child.wait()));
+    steps.print_times();
+    ran.and(steps.outcome())
 }
 
-fn run_alone(name: &str, command: impl Fn() -> Result<Command, String>, steps: &mut Steps) -> Outcome {
-    steps.run(name, &mut command()?);
-    for runtime in OTHER_RUNTIMES.into_iter().filter(|_| name == "oci") {
-        steps.run(&format!("{name} {runtime}"), command()?.env("OCI_RUNTIME", runtime));
+/// Runs the suites that need quiet, and then the others in lanes, together with the command for the crates' tests.
+fn run_suites(
+    built: &Built,
+    suites: &BTreeMap<String, PathBuf>,
+    choice: &Choice,
+    crates: Option<Command>,
+    steps: &mut Steps,
+) -> Outcome {
+    let mut together = Vec::from_iter(crates.map(|command| (CRATES, command)));
+    for (name, executable) in suites {
+        let command = || choice.command(built, executable);
+        // Who chooses cases wants to see each as it ends.
+        if choice.names.is_empty() && !ALONE.contains(&name.as_str()) {
+            together.push((name, command()?));
+            continue;
+        }
+        steps.run(name, &mut command()?);
+        for runtime in OTHER_RUNTIMES.into_iter().filter(|_| name == "oci") {
+            steps.run(&format!("{name} {runtime}"), command()?.env("OCI_RUNTIME", runtime));
+        }
     }
+    together.sort_by_key(|(name, _)| LONGEST.iter().position(|long| long == name).unwrap_or(LONGEST.len()));
+    steps.run_in_lanes(together);
     Ok(())
 }
 
