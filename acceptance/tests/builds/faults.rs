@@ -22,7 +22,7 @@ pub const CASES: &[Case<Bench>] = &[
     ("a_dockerfile_of_ten_megabytes_harms_nobody", a_dockerfile_of_ten_megabytes_harms_nobody),
 ];
 
-const SOON: Duration = Duration::from_secs(20);
+const SOON: Duration = Duration::from_secs(10);
 
 /// Starts a build whose last step sleeps for this odd time, and waits until it does.
 fn sleeping(bench: &Bench, project: &Project, by_gantry: bool, seconds: &str) -> Child {
