@@ -42,6 +42,11 @@ impl Places {
         Some(Place { file, line, column })
     }
 
+    /// The place of a key as the beginning of a message: `compose.yaml:6:5: `. It is empty if there is none.
+    pub fn prefix(&self, key: &str) -> String {
+        self.find(key).map(|place| format!("{place}: ")).unwrap_or_default()
+    }
+
     /// The key of a service that a sentence speaks of: the longest one whose name is a word there, or else the one with the
     /// longest value that stands there. Otherwise the service.
     pub fn subject(&self, service: &str, sentence: &str) -> String {

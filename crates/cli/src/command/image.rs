@@ -15,6 +15,12 @@ use crate::command::{build, inspect, prune};
 use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
+use gantry_model::reference::Reference;
+
+/// An image's name with `latest` if it has neither tag nor digest. What is no name stays as it is.
+pub fn with_tag(image: &str) -> String {
+    Reference::parse(image).map_or_else(|_| image.to_owned(), |name| name.with_default_tag().familiar())
+}
 
 /// Management of images.
 #[derive(Debug, Subcommand)]

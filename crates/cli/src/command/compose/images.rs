@@ -218,8 +218,8 @@ async fn one(
         if let Some(found) = here.filter(|_| !is_due) {
             return Ok(found);
         }
-        let place = project.places.find(&format!("services.{key}.image"));
-        let key = format!("{}services.{key}", place.map(|place| format!("{place}: ")).unwrap_or_default());
+        let place = project.places.prefix(&format!("services.{key}.image"));
+        let key = format!("{place}services.{key}");
         if !is_due {
             let why = "is not on this node, and pull_policy says never to pull it";
             return Err(Error::invalid(format!("{key}: image {name} {why}")));

@@ -8,7 +8,7 @@ use super::here::Here;
 use super::images::Wishes;
 use super::{Files, images, one, project, up};
 use crate::client::{Call, Query, frames};
-use crate::command::image::{load, save};
+use crate::command::image::{load, save, with_tag};
 use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -17,7 +17,6 @@ use crate::terminal::interrupted;
 use clap::Args;
 use gantry_compose::model::MountKind;
 use gantry_compose::{Host, Project, Unreadable, Variables};
-use gantry_model::reference::Reference;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read, Write};
@@ -98,7 +97,8 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
     pack(&project, &recorder.0.into_inner(), &mut packed)?;
     let names: BTreeSet<String> =
         project.services.keys().map(|key| images::name(&project, key)).chain(mounted).collect();
-    let query = names.iter().fold(Query::new(), |query, name| query.set("names", tagged(name)));
+    // Without a tag, `save` takes all tags, also those of earlier releases.
+    let query = names.iter().fold(Query::new(), |query, name| query.set("names", with_tag(name)));
     let answer = context.client.send(Call::get("/images/get").query(query)).await?;
     let images = frames::reader(answer);
     tokio::select! {
@@ -109,11 +109,6 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
         table::line(&output.display().to_string());
     }
     Ok(())
-}
-
-/// The name with its tag. Without one, `save` takes all tags, also those of earlier releases.
-fn tagged(name: &str) -> String {
-    Reference::parse(name).map_or_else(|_| name.to_owned(), |name| name.with_default_tag().familiar())
 }
 
 /// The files of the application as the beginning of an archive, without its end.

@@ -174,7 +174,7 @@ fn program(name: &str, provider: &Provider, project: &Project) -> Result<PathBuf
         || std::env::split_paths(&path).map(|folder| folder.join(kind)).find(|program| program.is_file());
     plugin(kind).or_else(programs).ok_or_else(|| {
         let key = format!("services.{name}.provider.type");
-        let place = project.places.find(&key).map(|place| format!("{place}: ")).unwrap_or_default();
+        let place = project.places.prefix(&key);
         Error::invalid(format!("{place}{key}: there is no program {kind:?}, and no plug-in docker-{kind}"))
     })
 }

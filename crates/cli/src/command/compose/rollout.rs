@@ -223,8 +223,7 @@ async fn explain(
             words.lines().for_each(|line| eprintln!("{service} | {line}"));
         }
         let why = if why.is_empty() { "it does not run" } else { &why };
-        let place = course.places.find(&course.places.subject(&service, why));
-        let place = place.map(|place| format!("{place}: ")).unwrap_or_default();
+        let place = course.places.prefix(&course.places.subject(&service, why));
         reasons.push(format!("{place}service {service}: {why}"));
     }
     let runs = |name: &&str| seen.get(*name).is_some_and(|state| state.running > 0);

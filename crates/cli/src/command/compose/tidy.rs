@@ -42,7 +42,7 @@ pub async fn check_external(project: &Project, context: &Context) -> Result<()> 
                 let noun = kind.trim_end_matches('s');
                 let hint = format!("it is external, so make it first with `gantry {noun} create`");
                 let key = format!("{kind}.{key}");
-                let place = project.places.find(&key).map(|place| format!("{place}: ")).unwrap_or_default();
+                let place = project.places.prefix(&key);
                 return Err(Error::invalid(format!("{place}{key}: there is no {noun} {name}: {hint}")));
             }
             other => drop(other?),

@@ -50,7 +50,10 @@ pub async fn create(settings: &Settings, request: &CreateRequest, context: &Cont
     let answer = match send().await {
         Err(error) if settings.pull == "missing" && error.is_missing_image() => {
             if !settings.quiet {
-                eprintln!("Unable to find image '{}' locally", with_tag(settings.image()));
+                eprintln!(
+                    "Unable to find image '{}' locally",
+                    crate::command::image::with_tag(settings.image())
+                );
             }
             pull_for_run(settings, context).await?;
             send().await?
@@ -79,12 +82,6 @@ fn reserve_id_file(path: &std::path::Path) -> Result<()> {
             source,
         }
     })
-}
-
-fn with_tag(image: &str) -> String {
-    gantry_model::reference::Reference::parse(image)
-        .map(|reference| reference.with_default_tag().familiar())
-        .unwrap_or_else(|_| image.to_owned())
 }
 
 async fn pull_for_run(settings: &Settings, context: &Context) -> Result<()> {
