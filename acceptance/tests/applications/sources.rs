@@ -155,6 +155,7 @@ fn package(bench: &Bench) {
     command: [/bin/busybox, httpd, -f, -p, '80', -h, /www]
     ports: ['${PORT:-8080}:80']
     volumes: ['./conf:/www:ro']
+    environment: {WORD: '${WORD:-}'}
     secrets: [token]
 secrets: {token: {file: '${TOKEN:-./conf/token}'}}
 ";
@@ -169,13 +170,19 @@ secrets: {token: {file: '${TOKEN:-./conf/token}'}}
     let release = b"app-web:release-";
     assert!(!packed.windows(release.len()).any(|part| part == release), "earlier releases stay, too");
     let bare = bench.nodes.path("app/bare").display().to_string();
-    let waits = bench.gantry().try_run(["compose", "install", "-q", &file, &bare]);
+    let install =
+        |set: &str| bench.gantry().try_run(["compose", "install", "-q", "--set", set, &file, &bare]);
+    let renamed = install("COMPOSE_PROJECT_NAME=second");
+    assert!(renamed.code != 0 && renamed.err.contains("keeps its name app"), "{}", renamed.err);
+    let word = r#"C:\new\$HOME $$ "a" 'b' # \"#;
+    let waits = install(&format!("WORD={word}"));
     let told = format!("run `gantry up` in {bare}:\n  {bare}/conf/token (secret token)");
     assert!(waits.code != 0 && waits.err.contains(&told), "{}", waits.err);
     bench.write("bare/conf/token", "a secret");
     let gantry = |words: &str| bench.gantry().ok(&format!("compose -f {bare}/compose.yaml {words}"));
     gantry("up -q --no-build");
     assert_eq!(gantry("exec -T web cat /run/secrets/token"), "a secret");
+    assert!(gantry("exec -T web env").lines().any(|line| line.strip_prefix("WORD=") == Some(word)));
     gantry("down -q");
     let folder = bench.nodes.path("app/elsewhere").display().to_string();
     let token = bench.write("new", "another secret").display().to_string();

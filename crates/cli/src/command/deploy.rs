@@ -115,22 +115,24 @@ async fn present_port(name: &str, context: &Context) -> Option<String> {
 
 /// A Compose file with the one service. JSON is YAML.
 fn project(arguments: &Arguments, source: &Source, recipe: &Recipe) -> Result<tempfile::NamedTempFile> {
-    let (published, target) = match arguments
-        .publish
-        .as_deref()
-        .map(|text| text.split_once(':').unwrap_or((text, "")))
-    {
-        None => (String::new(), recipe.port),
-        Some((published, target)) => {
-            let number = |text: &str| {
-                let bad = || {
-                    Error::invalid(format!("--publish {text:?}: expected a port, such as 8080 or 8080:3000"))
+    // The published port must lead to where the program is told to listen.
+    let told = arguments.env.iter().rev().find_map(|variable| variable.strip_prefix("PORT=")?.parse().ok());
+    let own = told.unwrap_or(recipe.port);
+    let (published, target) =
+        match arguments.publish.as_deref().map(|text| text.split_once(':').unwrap_or((text, ""))) {
+            None => (String::new(), own),
+            Some((published, target)) => {
+                let number = |text: &str| {
+                    let bad = || {
+                        Error::invalid(format!(
+                            "--publish {text:?}: expected a port, such as 8080 or 8080:3000"
+                        ))
+                    };
+                    text.parse::<u16>().map_err(|_| bad())
                 };
-                text.parse::<u16>().map_err(|_| bad())
-            };
-            (number(published)?.to_string(), if target.is_empty() { recipe.port } else { number(target)? })
-        }
-    };
+                (number(published)?.to_string(), if target.is_empty() { own } else { number(target)? })
+            }
+        };
     let mut port = json!({"target": target});
     if !published.is_empty() {
         port["published"] = published.into();
@@ -189,6 +191,24 @@ fn name_of(path: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_port_leads_to_where_the_program_is_told_to_listen() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("Dockerfile"), "FROM a").unwrap();
+        let source = Source::find(&folder.path().display().to_string(), Some("app")).unwrap();
+        let recipe = Recipe::find(&source.folder).unwrap();
+        for (words, target) in
+            [("-q", 8080), ("-e PORT=90", 90), ("-e PORT=90 -p 1", 90), ("-e PORT=90 -p 1:2", 2)]
+        {
+            let arguments =
+                crate::command::parse(words.split(' ').map(str::to_owned).collect::<Vec<_>>()).unwrap();
+            let file: Value =
+                serde_json::from_reader(project(&arguments, &source, &recipe).unwrap().reopen().unwrap())
+                    .unwrap();
+            assert_eq!(file["services"][SERVICE]["ports"][0]["target"], target, "{words}");
+        }
+    }
 
     #[test]
     fn an_application_is_called_like_its_folder() {

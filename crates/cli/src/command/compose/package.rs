@@ -196,7 +196,7 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     let (name, folder) = unpacked.keep()?;
     let advice = (!missing.is_empty()).then(|| {
         let (folder, missing) = (folder.display(), missing.join("\n  "));
-        format!("{name} is unpacked, but has no secrets yet. Write these files, then run `gantry up` in {folder}:\n  {missing}")
+        format!("{name} is unpacked, but has no secrets yet. Write these files with their folders, then run `gantry up` in {folder}:\n  {missing}")
     });
     if arguments.no_up {
         advice.iter().filter(|_| !arguments.quiet).for_each(|advice| eprintln!("{advice}"));
@@ -302,7 +302,14 @@ fn remember(folder: &Path, application: &str, values: &[String]) -> Result<()> {
         let (name, value) = value
             .split_once('=')
             .ok_or_else(|| Error::invalid(format!("--set {value:?}: expected NAME=VALUE")))?;
-        text.push_str(&format!("{name}='{}'\n", value.replace('\\', "\\\\").replace('\'', "\\'")));
+        if name == "COMPOSE_PROJECT_NAME" {
+            return Err(Error::invalid(format!(
+                "--set {name}: the application keeps its name {application}"
+            )));
+        }
+        // In single quotes, a value could not end with a backslash.
+        let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$");
+        text.push_str(&format!("{name}=\"{value}\"\n"));
     }
     // The folder may have another name, and the images that were built carry this one.
     text.push_str(&format!("COMPOSE_PROJECT_NAME={application}\n"));

@@ -221,7 +221,7 @@ async fn run_project(
             eprintln!("Ports have moved between services. `gantry rollback` gives them back.");
         })?,
         error = interrupted() => {
-            eprintln!("What has begun goes on. `gantry up` again does the rest.");
+            eprintln!("What has begun goes on. The same command again does the rest.");
             return Err(error);
         }
     };
