@@ -2,14 +2,13 @@
 
 use super::dockerd::Dockerd;
 use super::services::cost;
-use super::{api, engine, memory, table, timed};
+use super::{api, engine, median_ms, memory, table, timed};
 use crate::nodes::{IMAGE, Nodes};
 use crate::packages::printed;
 use crate::programs::Programs;
 use crate::witness::Witness;
 use crate::{docker, image, wait};
-use gantry_model::id::ServiceId;
-use gantry_planner::{Change, ClusterRecord, Ids, Object, Planner, State, edit};
+use gantry_model::job::Run;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use std::process::Command;
@@ -19,6 +18,7 @@ use std::time::{Duration, Instant};
 const RATE: usize = 30;
 const SECONDS: usize = 20;
 const RESTING: usize = 100_000;
+const RESTARTS: usize = 5;
 const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Measures and prints the result.
@@ -120,7 +120,6 @@ fn resting_job(number: usize) -> Value {
 
 /// What jobs cost while none is due.
 pub fn resting() -> Result<(), String> {
-    let first = first_plan()?;
     let nodes = Nodes::up("bench", 1);
     let docker = nodes.docker(1);
     docker.ok(&format!("swarm init --advertise-addr {}", nodes.address(1)));
@@ -138,37 +137,45 @@ pub fn resting() -> Result<(), String> {
     let share = rest(30)?.as_secs_f64() / 30.0;
     let pids = memory::processes_with(&docker.socket().display().to_string());
     let megabytes = pids.into_iter().map(memory::private_kib).sum::<u64>() / 1024;
-    nodes.kill_daemon(1);
-    let begun = Instant::now();
-    nodes.start_daemon(1);
-    wait::until("the last job has its time", PATIENCE, || {
-        wait::that(docker.get(&format!("gantry/jobs/j{}", RESTING - 1))?["Next"].is_string(), "")
-    });
+    let mut often = resting_job(RESTING);
+    often["Labels"] = json!({"gantry.job.schedule": "@every 1s"});
+    api::call(docker.socket(), "POST", "/services/create", &often)?;
+    let restarts: Result<Vec<_>, String> = (0..RESTARTS).map(|_| restart(&nodes)).collect();
+    let (mut read, mut planned): (Vec<_>, Vec<_>) = restarts?.into_iter().unzip();
     let rows = [
         ("created one by one through the API", format!("{created:.0?}")),
         ("the leader while nothing is due", format!("{:.2} % of a processor, {megabytes} MB", share * 100.0)),
-        ("a planner's first plan, from a state in memory", format!("{first:.0?}")),
-        ("from the start of a killed daemon until it has read them all", format!("{:.1?}", begun.elapsed())),
+        (
+            "from the start of a killed daemon until it has all next times",
+            format!("{:.0} ms", median_ms(&mut read)),
+        ),
+        ("until it has made the run that is due", format!("{:.0} ms", median_ms(&mut planned))),
     ];
     table(&[&format!("{RESTING} jobs"), ""], &rows.map(|(name, value)| vec![name.to_owned(), value]));
     Ok(())
 }
 
-/// How long a planner without a memory takes until it knows when to wake for each job.
-fn first_plan() -> Result<Duration, String> {
-    let mut changes = vec![Change::create(Object::Cluster(Box::<ClusterRecord>::default()))];
-    for number in 0..RESTING {
-        let id = ServiceId::parse(&number.to_string()).map_err(|e| e.to_string())?;
-        let spec = serde_json::from_value(resting_job(number)).map_err(|e| e.to_string())?;
-        changes.push(Change::create(Object::Service(Box::new(edit::service_created(id, spec)))));
-    }
-    let (mut state, mut planner, mut ids, now) =
-        (State::default(), Planner::default(), Ids::new([1; 32]), Timestamp::now());
-    while !changes.is_empty() {
-        state.apply(state.index() + 1, now, &changes).map_err(|e| e.to_string())?;
-        changes = planner.plan(&state, now, &mut ids).changes;
-    }
-    timed(|| {
-        gantry_planner::plan(&state, now, &mut ids).wake_at.map(drop).ok_or("no job has a time".to_owned())
-    })
+/// Kills the daemon for so long that a run is due, and starts it again. Returns when it shows the time of the last resting job,
+/// and when it has made that run.
+fn restart(nodes: &Nodes) -> Result<(Duration, Duration), String> {
+    let get = |path: String| {
+        api::call(nodes.docker(1).socket(), "GET", &path, &Value::Null).map(|reply| reply.json())
+    };
+    nodes.kill_daemon(1);
+    let killed = Timestamp::now();
+    std::thread::sleep(Duration::from_secs(1));
+    let begun = Instant::now();
+    nodes.start_daemon(1);
+    let until = |holds: &dyn Fn() -> Result<bool, String>| {
+        while !holds()? && begun.elapsed() < PATIENCE {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        Ok::<_, String>(begun.elapsed())
+    };
+    let read = until(&|| Ok(get(format!("/gantry/jobs/j{}", RESTING - 1))?["Next"].is_string()))?;
+    let planned = until(&|| {
+        let runs = serde_json::from_value::<Vec<Run>>(get(format!("/gantry/jobs/j{RESTING}/runs"))?);
+        Ok(runs.map_err(|e| format!("read the runs: {e}"))?.iter().any(|run| run.due > killed))
+    })?;
+    Ok((read, planned))
 }

@@ -16,6 +16,9 @@ use gantry_model::node::Node;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// When all services have to be looked at, one plan takes only so many of the jobs that are not due.
+const PORTION: usize = 5000;
+
 /// What the leader has to do next.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Plan {
@@ -26,7 +29,7 @@ pub struct Plan {
 }
 
 /// Makes plans, and remembers which services it can skip until something about them changes. The memory only
-/// saves time: a new planner makes the same decisions.
+/// saves time: a new planner makes the same decisions, though among very many jobs it needs several plans for them.
 #[derive(Debug, Clone, Default)]
 pub struct Planner {
     memory: Option<Memory>,
@@ -55,6 +58,8 @@ struct Memory {
     unfinished: BTreeSet<ServiceId>,
     /// When to look at services again even if nothing changes.
     wakes: Wakes,
+    /// Jobs that have yet to be looked at, with their next times, the earliest last.
+    unseen: Vec<(Timestamp, ServiceId)>,
 }
 
 /// Wake-up times by service, and services by time.
@@ -116,11 +121,13 @@ impl Planner {
 
     fn services(&mut self, base: &State, draft: &mut Draft<'_>) {
         let others_wake = draft.take_wake();
-        let due = match &self.memory {
-            Some(memory) => memory.due(draft),
-            None => all(&draft.state),
-        };
+        let is_new = self.memory.is_none();
         let memory = self.memory.get_or_insert_with(|| Memory::of(base));
+        let mut due = memory.due(draft);
+        if is_new || draft.state.indexes.networks_touched != memory.networks_touched {
+            due.extend(memory.begin_anew(&draft.state));
+        }
+        due.extend(memory.portion(draft.now.timestamp()));
         for id in due {
             let before = draft.edits();
             if draft.is_full() && job::exists(&draft.state, &id) {
@@ -140,7 +147,8 @@ impl Planner {
         memory.nodes = base.nodes.clone();
         memory.networks_touched = base.indexes.networks_touched;
         let services_wake = memory.wakes.queue.first().map(|(at, _)| *at);
-        for at in [others_wake, services_wake].into_iter().flatten() {
+        let goes_on = (!memory.unseen.is_empty()).then(|| draft.now.timestamp());
+        for at in [others_wake, services_wake, goes_on].into_iter().flatten() {
             draft.wake(at.into());
         }
     }
@@ -161,6 +169,7 @@ impl Memory {
             networks_touched: base.indexes.networks_touched,
             unfinished: BTreeSet::new(),
             wakes: Wakes::default(),
+            unseen: Vec::new(),
         }
     }
 
@@ -173,13 +182,28 @@ impl Memory {
         self.wakes.set(service, wake_at);
     }
 
-    /// The services that this plan has to look at.
+    /// Begins to look at all services, including removed ones that still have tasks. Returns those that can't wait. Jobs follow in
+    /// the order of their times, so that a hundred thousand do not hold up the one that is due.
+    fn begin_anew(&mut self, state: &State) -> BTreeSet<ServiceId> {
+        self.unseen =
+            state.jobs.iter().map(|job| (job.next.unwrap_or(Timestamp::MAX), job.id.clone())).collect();
+        self.unseen.sort_unstable_by(|a, b| b.cmp(a));
+        let others = state.indexes.by_service.iter().filter(|group| !state.jobs.contains(group.key()));
+        let others = others.filter_map(|group| ServiceId::parse(group.key()).ok());
+        others.chain(state.open_runs().map(|run| run.job_id.clone())).collect()
+    }
+
+    /// Takes the unseen jobs that are due, and some more.
+    fn portion(&mut self, now: Timestamp) -> impl Iterator<Item = ServiceId> {
+        let later = self.unseen.partition_point(|(next, _)| *next > now);
+        let portion = self.unseen.split_off(later.saturating_sub(PORTION));
+        self.unseen.shrink_to_fit();
+        portion.into_iter().map(|(_, job)| job)
+    }
+
+    /// The services that this plan has to look at because something has changed, or time has passed.
     fn due(&self, draft: &Draft<'_>) -> BTreeSet<ServiceId> {
         let state = &draft.state;
-        if state.indexes.networks_touched != self.networks_touched {
-            // This includes removed services once more, so that the memory forgets them.
-            return all(state).into_iter().chain(self.unfinished.iter().cloned()).collect();
-        }
         let mut due = self.unfinished.clone();
         due.extend(self.wakes.until(draft.now.timestamp()).cloned());
         state.indexes.by_service.differences(&self.groups, &mut |_, old, new| {
@@ -203,11 +227,6 @@ impl Memory {
     }
 }
 
-/// All services, including removed ones that still have tasks.
-fn all(state: &State) -> BTreeSet<ServiceId> {
-    state.indexes.by_service.iter().filter_map(|group| ServiceId::parse(group.key()).ok()).collect()
-}
-
 /// The services with one task for each node.
 fn everywhere(state: &State) -> impl Iterator<Item = ServiceId> {
     let services = state.standing_services().filter(|service| service.spec.mode.is_by_node());
@@ -229,7 +248,7 @@ fn one_service(draft: &mut Draft<'_>, id: &ServiceId) {
     }
 }
 
-/// Makes the next plan without a memory.
+/// Makes the first plan of a new planner.
 pub fn plan(state: &State, now: Timestamp, ids: &mut Ids) -> Plan {
     Planner::default().plan(state, now, ids)
 }

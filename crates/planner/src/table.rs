@@ -114,9 +114,14 @@ impl<T: Keyed> Table<T> {
 
     /// All objects by ascending id.
     pub fn sorted(&self) -> Vec<&Arc<T>> {
-        let mut all: Vec<&Arc<T>> = self.iter().collect();
-        all.sort_unstable_by(|a, b| a.key().cmp(b.key()));
-        all
+        // Each look at an object misses the processor's cache. The first bytes of its id nearly always decide without one.
+        let start = |object: &Arc<T>| {
+            let mut bytes = object.key().bytes();
+            u64::from_be_bytes(std::array::from_fn(|_| bytes.next().unwrap_or(0)))
+        };
+        let mut all: Vec<(u64, &Arc<T>)> = self.iter().map(|object| (start(object), object)).collect();
+        all.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| a.1.key().cmp(b.1.key())));
+        all.into_iter().map(|(_, object)| object).collect()
     }
 
     /// The handle of the object with this id.

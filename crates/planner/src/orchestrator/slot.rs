@@ -13,6 +13,7 @@ use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{Availability, NodeState};
 use gantry_model::service::{PortConfig, PublishMode, Service};
 use gantry_model::task::{Task, TaskState, TaskStatus};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +36,8 @@ pub enum SlotKey {
 /// reverted: it comes last.
 #[derive(Debug, Clone, Default)]
 pub struct Slot {
-    tasks: Vec<Arc<Task>>,
+    /// Most have one, and a plan looks at all slots of a service.
+    tasks: SmallVec<[Arc<Task>; 1]>,
 }
 
 /// Whether a slot needs a new task.
@@ -123,17 +125,18 @@ pub fn slots_of(
     service: &ServiceId,
     key: fn(&Task) -> SlotKey,
 ) -> BTreeMap<SlotKey, Slot> {
-    let mut slots: BTreeMap<SlotKey, Slot> = BTreeMap::new();
     let counts =
         |task: &&Arc<Task>| task.desired_state < TaskState::Remove && task.work.is_none() && !arrives(task);
-    for task in draft.state.tasks_of_service(service).filter(counts) {
-        slots.entry(key(task)).or_default().tasks.push(Arc::clone(task));
-    }
+    let mut tasks: Vec<_> =
+        draft.state.tasks_of_service(service).filter(counts).map(|task| (key(task), task)).collect();
+    tasks.sort_by(|a, b| a.0.cmp(&b.0));
     let service = draft.state.service(service);
-    for slot in slots.values_mut() {
+    let slot = |same: &[(SlotKey, &Arc<Task>)]| {
+        let mut slot = Slot { tasks: same.iter().map(|(_, task)| Arc::clone(task)).collect() };
         slot.order(service.map(AsRef::as_ref));
-    }
-    slots
+        (same[0].0.clone(), slot)
+    };
+    tasks.chunk_by(|a, b| a.0 == b.0).map(slot).collect()
 }
 
 /// The slot of a replica.
@@ -179,14 +182,14 @@ pub fn fitness(draft: &mut Draft<'_>, task: &Task, constraints: &Constraints) ->
     if !is_placed(task) {
         return Fitness::Fit;
     }
-    if is_lost(draft, &task.node_id) {
-        return Fitness::Lost;
-    }
     let Some(node) = draft.state.node(&task.node_id) else { return Fitness::Lost };
-    if node.availability() == Availability::Drain || !constraints.met_by(node) {
-        Fitness::Unwanted
-    } else {
+    let is_wanted = node.availability() != Availability::Drain && constraints.met_by(node);
+    if node.status.state != NodeState::Ready && is_lost(draft, &task.node_id) {
+        Fitness::Lost
+    } else if is_wanted {
         Fitness::Fit
+    } else {
+        Fitness::Unwanted
     }
 }
 

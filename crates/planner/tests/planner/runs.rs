@@ -2,10 +2,11 @@
 
 use crate::world::{World, node, replicated, set_image};
 use gantry_model::id::ServiceId;
-use gantry_model::job::{AttemptState, JobAction, Run, RunState, SINGLETON_LABEL, TroubleKind};
+use gantry_model::job::{AttemptState, JobAction, JobRecord, Run, RunState, SINGLETON_LABEL, TroubleKind};
 use gantry_model::service::{ServiceMode, ServiceSpec, TaskResources};
-use gantry_planner::{State, clock, job, lease, validate};
+use gantry_planner::{Change, Object, Planner, State, clock, edit, job, lease, validate};
 use jiff::SignedDuration;
+use std::sync::Arc;
 
 /// A job with settings such as `retries=2|shards=3`. The image `short` succeeds, `broken` fails, and others run for ever.
 pub fn spec(name: &str, image: &str, settings: &str) -> ServiceSpec {
@@ -476,4 +477,33 @@ fn a_cluster_with_an_older_node_takes_no_job() {
     let why = validate::service_spec(&world.state, spec("new", "short", "schedule="), None)
         .expect_err("it is refused");
     assert!(why.to_string().starts_with("node host2 knows neither"));
+}
+
+#[test]
+fn a_new_leader_of_very_many_jobs_begins_with_the_one_that_is_due_and_forgets_none() {
+    let mut world = world(1);
+    let new = |number: usize, schedule: &str| {
+        let id = ServiceId::parse(&format!("j{number}")).expect("an id");
+        let service = edit::service_created(id.clone(), spec(id.as_str(), "short", schedule));
+        Change::create(Object::Service(Box::new(service)))
+    };
+    let mut jobs: Vec<Change> = (1..=6000).map(|number| new(number, "schedule=@every 1h")).collect();
+    jobs.push(new(0, "schedule=@every 1m"));
+    let plan = |world: &mut World| {
+        let plan = world.planner.plan(&world.state, world.now, &mut world.ids);
+        world.apply(&plan.changes);
+        !plan.changes.is_empty() || plan.wake_at == Some(world.now)
+    };
+    world.apply(&jobs);
+    while plan(&mut world) {}
+
+    world.planner = Planner::default();
+    world.now += SignedDuration::from_mins(1);
+    plan(&mut world);
+    assert_eq!(world.state.runs().len(), 1);
+    while plan(&mut world) {}
+    world.now += SignedDuration::from_mins(59);
+    while plan(&mut world) {}
+    let has_run = |job: &&Arc<JobRecord>| job.runs > 0;
+    assert_eq!(world.state.jobs().iter().filter(has_run).count(), 6001);
 }
