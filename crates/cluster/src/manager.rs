@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | server | connections | answers of [`identity`], [`raft`], [`control`], [`dispatcher`], [`images`], [`tunnels`] |
 //! | events ([`events`]) | changes of the store | events for created, updated and removed objects |
+//! | reports | the agents' reports | proposals |
 //! | leadership ([`crate::leader`]) | changes of the store and of leadership, timers | proposals |
 //!
 //! To stop a manager, its token is cancelled first, which ends connections and loops. Then the store stops.
@@ -17,6 +18,7 @@ pub mod images;
 pub mod logs;
 pub mod moving;
 pub mod raft;
+mod reports;
 pub mod standing;
 pub mod tunnels;
 
@@ -39,6 +41,7 @@ use gantry_model::id::NodeId;
 use gantry_model::node::NodeState;
 use gantry_planner::State;
 use hub::Hub;
+use reports::Reports;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -69,6 +72,8 @@ pub struct Manager {
     pub timing: Timing,
     /// The node on which it runs.
     pub executor: Arc<dyn Executor>,
+    /// Writes what agents report.
+    reports: Reports,
     /// Nodes that this manager expects to call.
     invitations: Arc<tunnels::Invitations>,
     /// Held during a user's write, so that there is one at a time.
@@ -104,8 +109,10 @@ impl Manager {
         let id = config.credentials.current().identity.subject.node_id.clone();
         let (dialer, timing) = (config.dialer.clone(), config.timing.clone());
         let store = Store::open(&config.shelf, id, dialer, timing).await?;
+        let (reports, writer) = Reports::new(store.clone());
         let manager = Self {
             store,
+            reports,
             shelf: config.shelf,
             dialer: config.dialer,
             hub: Arc::new(Hub::default()),
@@ -121,6 +128,7 @@ impl Manager {
             tasks: TaskTracker::new(),
         };
         manager.tasks.spawn(manager.clone().serve(listener, config.credentials, config.executor));
+        manager.tasks.spawn(manager.stopped().run_until_cancelled_owned(writer));
         manager.tasks.spawn(leader::run(manager.clone()));
         manager.tasks.spawn(events::run(manager.clone(), manager.events.clone()));
         Ok(manager)

@@ -1,5 +1,6 @@
 //! Calls between nodes: TLS connections in both directions, and errors that arrive unchanged.
 
+pub mod codec;
 pub mod dial;
 pub mod leader;
 pub mod link;

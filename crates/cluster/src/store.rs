@@ -8,6 +8,7 @@
 pub mod key;
 pub mod shelf;
 pub mod spec;
+mod threads;
 
 use crate::clocks::Clocks;
 use crate::config::{RemoteManager, Timing};
@@ -26,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
+use threads::Threads;
 use tokio::sync::{RwLock, RwLockWriteGuard, watch};
 
 /// After this long without a leader, there must be too few managers: an election takes only a fraction of
@@ -258,6 +260,7 @@ pub struct Store {
     clocks: Arc<Clocks>,
     /// Shared by all proposals, so that a move can hold them back.
     gate: Arc<RwLock<()>>,
+    _threads: Arc<Threads>,
 }
 
 impl std::ops::Deref for Store {
@@ -275,18 +278,23 @@ impl Store {
         let description = blocking(move || own.open()).await?;
         let generation = description.generation;
         let folder = shelf.folder(generation);
-        let backend: Arc<dyn Backend> = match &description.etcd {
-            Some(access) => Arc::new(Etcd::open(access, generation, folder, id.clone(), timing).await?),
-            None => Arc::new(
-                Embedded::open(&folder, shelf.vault(), generation, id.clone(), dialer, timing).await?,
-            ),
-        };
+        let (etcd, vault, own) = (description.etcd.clone(), shelf.vault().clone(), id.clone());
+        let (threads, backend) = Threads::start::<Arc<dyn Backend>>(async move {
+            Ok(match etcd {
+                Some(access) => Arc::new(Etcd::open(&access, generation, folder, own, timing).await?) as _,
+                None => {
+                    Arc::new(Embedded::open(&folder, &vault, generation, own, dialer, timing).await?) as _
+                }
+            })
+        })
+        .await?;
         Ok(Self {
             backend,
             id,
             description: Arc::new(description),
             clocks: Arc::default(),
             gate: Arc::default(),
+            _threads: Arc::new(threads),
         })
     }
 

@@ -57,3 +57,20 @@ async fn a_dead_node_is_replaced_when_the_others_agree_and_not_on_the_word_of_on
     })
     .await;
 }
+
+/// The one thread that serves both nodes stands still, as in a virtual machine that is paused.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_leader_that_was_deaf_itself_blames_no_node() {
+    let one = Machine::init("one").await;
+    let two = Machine::worker("two", &one).await;
+    one.cluster.create_service(service("web", "image", 2)).await.expect("create");
+    one.wait_running("web", 2).await;
+    let status = async || one.cluster.node(two.id().as_str()).await.expect("node").status;
+    let before = status().await;
+    assert_eq!(before.state, NodeState::Ready);
+
+    tokio::spawn(async { std::thread::sleep(Duration::from_secs(4)) }).await.expect("the pause");
+    one.cluster.create_service(service("next", "image", 2)).await.expect("create");
+    one.wait_running("next", 2).await;
+    assert_eq!(status().await, before, "it was never down");
+}

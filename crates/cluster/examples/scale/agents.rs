@@ -17,6 +17,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 
 #[allow(clippy::all)]
@@ -112,20 +114,16 @@ async fn beat(
     period: Duration,
     mut index: watch::Receiver<u64>,
 ) -> Outcome {
+    let (beats, stream) = mpsc::channel(1);
+    let mut replies = client.heartbeats(ReceiverStream::new(stream)).await?.into_inner();
+    let mut last = Instant::now();
     loop {
-        drop(tokio::time::timeout(period, index.changed()).await);
+        drop(tokio::time::timeout_at(last + period, index.changed()).await);
+        last = Instant::now();
         let (applied, clock) = (*index.borrow_and_update(), jiff::Timestamp::now().as_millisecond());
-        let (paths, loads) = (b"[]".to_vec(), b"[]".to_vec());
-        client
-            .heartbeat(HeartbeatRequest {
-                session_id: id.into(),
-                paths,
-                silent: Vec::new(),
-                applied,
-                loads,
-                clock,
-            })
-            .await?;
+        let (session_id, paths, loads) = (id.into(), b"[]".to_vec(), b"[]".to_vec());
+        beats.send(HeartbeatRequest { session_id, paths, silent: Vec::new(), applied, loads, clock }).await?;
+        replies.message().await?.ok_or("the leader takes no more heartbeats")?;
     }
 }
 

@@ -6,6 +6,11 @@
 mod agents;
 #[path = "../../tests/lab/mod.rs"]
 mod lab;
+/// The generated clients look for their codec here.
+#[path = "../../src/rpc"]
+mod rpc {
+    pub mod codec;
+}
 
 use gantry_cluster::{Cluster, InitRequest, JoinRequest, RegistryAuthFrom, Rollback, StoreSpec, Timing};
 use gantry_model::node::{Availability, NodeState};
@@ -22,7 +27,7 @@ use std::time::{Duration, Instant};
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// A lost node's tasks move after four of these.
-const HEARTBEAT: Duration = Duration::from_secs(2);
+const HEARTBEAT: Duration = Duration::from_millis(1500);
 /// One service has a twentieth of the tasks, and a twentieth of the nodes is lost.
 const PARTS: u32 = 20;
 const REST: Duration = Duration::from_secs(10);
@@ -134,8 +139,10 @@ async fn lead(agents: u32, tasks: u32, store: &str) -> Outcome {
     let step = Step::begin()?;
     drop(doomed);
     until(cluster, |state| nodes_in(state, NodeState::Down) >= lost as usize).await?;
-    until(cluster, |state| running(state) == tasks as usize).await?;
-    step.end(&format!("{lost} nodes are lost, and their tasks run elsewhere"))?;
+    until(cluster, |state| have(state, tasks, TaskState::Assigned)).await?;
+    step.end(&format!("{lost} nodes are lost, and their tasks are placed anew"))?;
+    until(cluster, |state| have(state, tasks, TaskState::Running)).await?;
+    step.end("the same, until these run")?;
     let peaks = managers.iter().map(|manager| megabytes(&manager.0.id().to_string(), "VmHWM"));
     println!(
         "\nMost memory: leader {} MB, followers {:?} MB.",
@@ -169,7 +176,7 @@ async fn run_tasks(cluster: &Cluster, tasks: u32) -> Outcome {
     for number in 0..PARTS {
         cluster.create_service(service(number, "first", tasks / PARTS)).await?;
     }
-    until(cluster, |state| running(state) == tasks as usize).await?;
+    until(cluster, |state| have(state, tasks, TaskState::Running)).await?;
     step.end(&format!("{tasks} tasks of {PARTS} services run"))
 }
 
@@ -187,13 +194,12 @@ fn nodes_in(state: &State, wanted: NodeState) -> usize {
     state.nodes().iter().filter(|node| node.status.state == wanted).count()
 }
 
-/// The tasks that run on nodes that answer.
-fn running(state: &State) -> usize {
-    let ready = state.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
-    let tasks = ready.flat_map(|node| state.tasks_of_node(&node.id));
-    tasks
-        .filter(|task| (task.status.state, task.desired_state) == (TaskState::Running, TaskState::Running))
-        .count()
+/// Whether the nodes that answer have so many tasks, and each has come so far.
+fn have(state: &State, count: u32, least: TaskState) -> bool {
+    let ready = || state.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
+    let mut tasks = ready().flat_map(|node| state.tasks_of_node(&node.id));
+    ready().filter_map(|node| state.load_of(&node.id)).map(|load| load.active).sum::<u32>() == count
+        && (least == TaskState::Assigned || tasks.all(|task| task.status.state >= least))
 }
 
 /// Waits for a state. Looking takes a twentieth of the time at most, and counts as the leader's work.
@@ -229,7 +235,7 @@ impl Step {
         Ok(Self { at: Instant::now(), cpu: Duration::try_from(time)?.as_secs_f64() })
     }
 
-    fn end(self, what: &str) -> Outcome {
+    fn end(&self, what: &str) -> Outcome {
         let (seconds, cpu) = (self.at.elapsed().as_secs_f64(), Self::begin()?.cpu - self.cpu);
         println!("| {what} | {seconds:.1} | {cpu:.1} | {} |", megabytes("self", "VmRSS")?);
         Ok(())

@@ -1,6 +1,7 @@
 //! The agent's connection to the leader: one stream of assignments, with heartbeats and reports. If it
 //! breaks, the agent tries to open a new one, for ever.
 
+use super::pulse::Pulse;
 use super::{Agent, Link, Received, lease, logs, tunnel};
 use crate::config::RemoteManager;
 use crate::error::{Error, ErrorKind, Result};
@@ -205,7 +206,9 @@ async fn beat(
     opened_at: u64,
     mut period: watch::Receiver<Duration>,
 ) -> Result<()> {
-    let mut client = DispatcherClient::new(channel);
+    let unanswered = || Error::unavailable("the leader does not answer heartbeats");
+    let opened = tokio::time::timeout(OPENING, Pulse::open(channel)).await;
+    let mut pulse = opened.map_err(|_| unanswered())?.map_err(|s| error_of(&s).0)?;
     let mut last = Instant::now();
     let mut told = Vec::new();
     let mut networked = agent.shared.networked.subscribe();
@@ -242,15 +245,14 @@ async fn beat(
         // An assignment from before this session may have singletons that run elsewhere by now.
         let wants_lease = has_singletons(agent) && *agent.shared.followed.borrow() >= opened_at;
         let now = if wants_lease { now.min(lease::RENEWAL) } else { now };
-        let heartbeat = client.heartbeat(request);
-        match tokio::time::timeout(now.max(Duration::from_secs(1)) * 2, heartbeat).await {
+        match tokio::time::timeout(now.max(Duration::from_secs(1)) * 2, pulse.beat(request)).await {
             Ok(Ok(reply)) if wants_lease => {
-                let until = last + Duration::from_millis(reply.get_ref().lease_millis);
+                let until = last + Duration::from_millis(reply.lease_millis);
                 agent.shared.lease.extend(until, &*agent.shared.config.executor);
             }
             Ok(Ok(_)) => {}
             Ok(Err(status)) => return Err(error_of(&status).0),
-            Err(_) => return Err(Error::unavailable("the leader does not answer heartbeats")),
+            Err(_) => return Err(unanswered()),
         }
     }
 }

@@ -9,7 +9,7 @@ use gantry_model::node::{Node, NodeState};
 use gantry_planner::silence::{Evidence, dead_nodes};
 use gantry_planner::{Change, Object, State, clock, lease};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How many heartbeats a node may miss.
 const MISSED: u32 = 3;
@@ -22,10 +22,15 @@ const KILLING: Duration = Duration::from_secs(1);
 
 pub async fn run(term: Term) {
     let mut suspects = BTreeSet::new();
+    let mut listening = term.since;
     loop {
-        let period = term.manager.heartbeat();
+        let (period, begun) = (term.manager.heartbeat(), Instant::now());
         if !term.pause((period / 4).clamp(LOOK.0, LOOK.1)).await {
             return;
+        }
+        if begun.elapsed() > LOOK.1 + period {
+            // This manager was stopped, or is overloaded. Heartbeats may wait for it unread.
+            listening = Instant::now();
         }
         let state = term.manager.store.read();
         let dead = dead_nodes(&state, &evidence(&term));
@@ -40,11 +45,13 @@ pub async fn run(term: Term) {
             .nodes()
             .iter()
             .filter(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown));
-        // A new leader has not heard any node yet. So each gets as much time as if it had just spoken.
-        let late = expected
-            .filter(|node| term.manager.hub.last_heard(&node.id).unwrap_or(term.since).elapsed() > limit);
+        // A leader that has just begun to listen gives each node as much time as if it had just spoken.
+        let is_late = |node: &Node| {
+            term.manager.hub.last_heard(&node.id).unwrap_or(listening).max(listening).elapsed() > limit
+        };
+        let late = expected.filter(|node| is_late(node));
         // The store commits all of these together.
-        join_all(late.map(|node| miss(&term, &node.id, limit))).await;
+        join_all(late.map(|node| miss(&term, &node.id, limit, is_late))).await;
         for id in lease::silent(&state) {
             fence(&term, &state, id).await;
         }
@@ -102,12 +109,17 @@ fn evidence(term: &Term) -> Evidence {
 
 async fn give_up(term: &Term, id: &NodeId) {
     let message = "most other nodes hear nothing of it, not even an answer of its kernel";
-    mark(term, id, message, |node| !std::mem::replace(&mut node.status.gone, true)).await;
+    mark(term, id, message, |node| {
+        let was_gone = std::mem::replace(&mut node.status.gone, true);
+        !was_gone || node.status.state != NodeState::Down
+    })
+    .await;
 }
 
-async fn miss(term: &Term, id: &NodeId, limit: Duration) {
+async fn miss(term: &Term, id: &NodeId, limit: Duration, is_late: impl Fn(&Node) -> bool) {
     let message = format!("no heartbeat for {} s{}", limit.as_secs_f32(), clue(term, id));
-    mark(term, id, &message, |_| false).await;
+    // The write is repeated if the node has changed, perhaps because it is back.
+    mark(term, id, &message, |node| node.status.state != NodeState::Down && is_late(node)).await;
 }
 
 /// What else the leader knows about a node without heartbeats. If the node's kernel still answers, the
@@ -122,13 +134,12 @@ fn clue(term: &Term, id: &NodeId) -> String {
     format!(", though its machine may live: its daemon does not run, or TCP from there to {addr} is blocked")
 }
 
-/// Marks a node as down. `more` makes further changes to the node, and returns whether it made any.
-async fn mark(term: &Term, id: &NodeId, message: &str, more: impl Fn(&mut Node) -> bool) {
+/// Marks a node as down. `is_due` says whether there is anything to do, and may make further changes.
+async fn mark(term: &Term, id: &NodeId, message: &str, is_due: impl Fn(&mut Node) -> bool) {
     let changed = term.manager.change_node(id, |node| {
-        let change = node.status.state != NodeState::Down;
-        node.status.state = NodeState::Down;
-        let change = more(node) || change;
+        let change = is_due(node);
         if change {
+            node.status.state = NodeState::Down;
             tracing::warn!(node = %node.id, hostname = %node.description.hostname, message, "a node is down");
             term.manager.hub.dismiss(id);
             message.clone_into(&mut node.status.message);

@@ -3,10 +3,11 @@
 
 use super::Term;
 use crate::store::ProposeError;
+use futures_util::future::OptionFuture;
 use gantry_planner::change::Expect;
 use gantry_planner::{Change, Ids, Object, Planner};
 use jiff::Timestamp;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Pause after a refusal: someone else was faster, and their change will be visible in a moment.
 const REFUSED: Duration = Duration::from_millis(5);
@@ -16,6 +17,11 @@ const STUCK: Duration = Duration::from_millis(200);
 const NEW_TASKS: usize = 1000;
 /// Longest sleep: a clock that jumps must not stop the cluster.
 const LONGEST: Duration = Duration::from_secs(30);
+/// After a plan without changes, news wait so many times as long as it took. Otherwise the planner would use a whole
+/// processor as long as the tasks of large services report.
+const REST: u32 = 5;
+/// A shorter rest is left out, and a longer one is cut.
+const RESTS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 pub async fn run(term: Term) {
     let seed = match crate::identity::random() {
@@ -29,13 +35,14 @@ pub async fn run(term: Term) {
         let (state, now) = (term.manager.store.read(), term.manager.store.now());
         // In a large cluster a plan takes milliseconds. Meanwhile the async thread must answer others.
         let planned = tokio::task::spawn_blocking(move || {
+            let begun = Instant::now();
             let plan = mind.0.plan(&state, now, &mut mind.1);
-            (mind, plan)
+            (mind, plan, begun.elapsed())
         });
-        let plan = match planned.await {
-            Ok((returned, plan)) => {
+        let (plan, took) = match planned.await {
+            Ok((returned, plan, took)) => {
                 mind = returned;
-                plan
+                (plan, took)
             }
             Err(error) => {
                 tracing::error!(%error, "planning failed");
@@ -46,8 +53,13 @@ pub async fn run(term: Term) {
         };
         if plan.changes.is_empty() {
             let sleep = plan.wake_at.map_or(LONGEST, |at| until(at, term.manager.store.now()));
+            let rest = Some((took * REST).min(RESTS.1)).filter(|rest| *rest > RESTS.0);
+            let news = async {
+                OptionFuture::from(rest.map(tokio::time::sleep)).await;
+                changes.changed().await
+            };
             tokio::select! {
-                changed = changes.changed() => if changed.is_err() { return },
+                changed = news => if changed.is_err() { return },
                 () = tokio::time::sleep(sleep) => {}
                 () = term.end.cancelled() => return,
             }

@@ -14,6 +14,7 @@ use crate::proto::{
 };
 use crate::rpc::status::{self, status};
 use crate::store::ProposeError;
+use futures_util::stream::{self, BoxStream, StreamExt};
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
 use gantry_model::node::{Node, NodeDescription, NodeState, PathTrouble};
@@ -55,15 +56,10 @@ impl DispatcherService {
     }
 
     /// The caller must be a node of the cluster, and this manager must lead.
-    fn admit<T>(&self, request: &Request<T>) -> Result<(Subject, Arc<Node>), Status> {
+    fn admit<T>(&self, request: &Request<T>) -> Result<Subject, Status> {
         let subject = status::subject(request)?;
-        if !self.manager.store.leads() {
-            return Err(self.manager.not_leading());
-        }
-        let node = self.manager.store.read().node(&subject.node_id).cloned().ok_or_else(|| {
-            status(Error::denied(format!("Permission denied: node {} is not in this swarm", subject.node_id)))
-        })?;
-        Ok((subject, node))
+        self.manager.admit(&subject.node_id)?;
+        Ok(subject)
     }
 }
 
@@ -123,6 +119,54 @@ impl Manager {
         })
         .await
         .map_err(|e| self.refused(e))
+    }
+
+    /// A node must be in the cluster, and this manager must lead.
+    fn admit(&self, id: &NodeId) -> Result<Arc<Node>, Status> {
+        if !self.store.leads() {
+            return Err(self.not_leading());
+        }
+        let node = self.store.read().node(id).cloned();
+        node.ok_or_else(|| {
+            status(Error::denied(format!("Permission denied: node {id} is not in this swarm")))
+        })
+    }
+
+    /// Takes one heartbeat of a node.
+    async fn beat(&self, id: &NodeId, beat: HeartbeatRequest) -> Result<HeartbeatReply, Status> {
+        let node = self.admit(id)?;
+        if !self.hub.heard(id, &beat.session_id) {
+            return Err(status(Error::precondition("this session is not open here")));
+        }
+        if let Ok(time) = Timestamp::from_millisecond(beat.clock)
+            && time != Timestamp::UNIX_EPOCH
+        {
+            self.store.clocks().note(id, time);
+        }
+        let silent = beat.silent.iter().filter_map(|id| NodeId::parse(id).ok()).collect();
+        self.hub.note_silent(id, silent);
+        self.hub.applied(id, &beat.session_id, beat.applied);
+        if !beat.loads.is_empty() {
+            let loads = status::parse(&beat.loads, "the requests at a node")?;
+            self.hub.note_loads(id, loads);
+        }
+        let paths: Vec<PathTrouble> = status::parse(&beat.paths, "the paths of a node")?;
+        if node.paths != paths || node.status.state != NodeState::Ready {
+            for trouble in paths.iter().filter(|trouble| !node.paths.contains(trouble)) {
+                tracing::warn!(node = %id, peer = %trouble.peer, "{}", trouble.detail);
+            }
+            let changed = self.change_node(id, |node| {
+                let same = node.paths == paths && node.status.state == NodeState::Ready;
+                node.paths = paths.clone();
+                node.status.state = NodeState::Ready;
+                node.status.message = String::new();
+                !same
+            });
+            // This is rare, and every open stream would have room for it.
+            Box::pin(changed).await.map_err(|e| self.refused(e))?;
+        }
+        let heartbeat_millis = u64::try_from(self.heartbeat().as_millis()).unwrap_or(u64::MAX);
+        Ok(HeartbeatReply { heartbeat_millis, lease_millis: LEASE.as_secs() * 1000 })
     }
 
     fn refused(&self, error: ProposeError) -> Status {
@@ -281,15 +325,17 @@ async fn wait_for_index(settled: &mut watch::Receiver<u64>, index: Option<&u64>)
 #[tonic::async_trait]
 impl Dispatcher for DispatcherService {
     type SessionStream = ReceiverStream<Result<SessionMessage, Status>>;
+    type HeartbeatsStream = BoxStream<'static, Result<HeartbeatReply, Status>>;
 
     async fn session(
         &self,
         request: Request<SessionRequest>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let (subject, _) = self.admit(&request)?;
+        let subject = self.admit(&request)?;
         // A new leader may not have applied the last tasks that the old one gave out. A node that is told an assignment without them
         // removes them, and then runs them a second time.
         self.manager.store.confirm().await.map_err(status)?;
+        self.manager.hub.expect(&subject.node_id);
         self.manager.node_arrived(&subject, request.get_ref()).await?;
         let session =
             crate::identity::random::<17>().map_err(|e| status(Error::trouble("open a session", &e)))?;
@@ -311,42 +357,24 @@ impl Dispatcher for DispatcherService {
         &self,
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatReply>, Status> {
-        let (subject, node) = self.admit(&request)?;
-        if !self.manager.hub.heard(&subject.node_id, &request.get_ref().session_id) {
-            return Err(status(Error::precondition("this session is not open here")));
-        }
-        if let Ok(time) = Timestamp::from_millisecond(request.get_ref().clock)
-            && time != Timestamp::UNIX_EPOCH
-        {
-            self.manager.store.clocks().note(&subject.node_id, time);
-        }
-        let silent = request.get_ref().silent.iter().filter_map(|id| NodeId::parse(id).ok()).collect();
-        self.manager.hub.note_silent(&subject.node_id, silent);
-        self.manager.hub.applied(&subject.node_id, &request.get_ref().session_id, request.get_ref().applied);
-        if !request.get_ref().loads.is_empty() {
-            let loads = status::parse(&request.get_ref().loads, "the requests at a node")?;
-            self.manager.hub.note_loads(&subject.node_id, loads);
-        }
-        let paths: Vec<PathTrouble> = status::parse(&request.get_ref().paths, "the paths of a node")?;
-        if node.paths != paths || node.status.state != NodeState::Ready {
-            for trouble in paths.iter().filter(|trouble| !node.paths.contains(trouble)) {
-                tracing::warn!(node = %subject.node_id, peer = %trouble.peer, "{}", trouble.detail);
-            }
-            let changed = self.manager.change_node(&subject.node_id, |node| {
-                let same = node.paths == paths && node.status.state == NodeState::Ready;
-                node.paths = paths.clone();
-                node.status.state = NodeState::Ready;
-                node.status.message = String::new();
-                !same
-            });
-            changed.await.map_err(|e| self.manager.refused(e))?;
-        }
-        let heartbeat_millis = u64::try_from(self.manager.heartbeat().as_millis()).unwrap_or(u64::MAX);
-        Ok(Response::new(HeartbeatReply { heartbeat_millis, lease_millis: LEASE.as_secs() * 1000 }))
+        self.manager.beat(&status::subject(&request)?.node_id, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn heartbeats(
+        &self,
+        request: Request<Streaming<HeartbeatRequest>>,
+    ) -> Result<Response<Self::HeartbeatsStream>, Status> {
+        let Subject { node_id, .. } = self.admit(&request)?;
+        let start = (self.manager.clone(), node_id, request.into_inner());
+        let replies = stream::try_unfold(start, |(manager, node, mut beats)| async move {
+            let Some(beat) = beats.message().await? else { return Ok(None) };
+            Ok(Some((manager.beat(&node, beat).await?, (manager, node, beats))))
+        });
+        Ok(Response::new(replies.boxed()))
     }
 
     async fn update_status(&self, request: Request<StatusRequest>) -> Result<Response<Empty>, Status> {
-        let (subject, _) = self.admit(&request)?;
+        let subject = self.admit(&request)?;
         let updates: Vec<(TaskId, TaskStatus)> =
             status::parse(&request.get_ref().updates, "the reports of a node")?;
         let state = self.manager.store.read();
@@ -357,13 +385,13 @@ impl Dispatcher for DispatcherService {
             .map(|(task, status)| Change::Status { task, status })
             .collect();
         if !changes.is_empty() {
-            self.manager.store.propose(changes).await.map_err(|e| self.manager.refused(e))?;
+            self.manager.reports.write(changes).await.map_err(|e| self.manager.refused(e))?;
         }
         Ok(Response::new(Empty {}))
     }
 
     async fn publish_logs(&self, request: Request<Streaming<LogPart>>) -> Result<Response<Empty>, Status> {
-        let (subject, _) = self.admit(&request)?;
+        let subject = self.admit(&request)?;
         let mut parts = request.into_inner();
         let mut name = String::new();
         let mut reader = None;
@@ -403,7 +431,7 @@ impl Dispatcher for DispatcherService {
     }
 
     async fn attach(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        let (subject, _) = self.admit(&request)?;
+        let subject = self.admit(&request)?;
         let write = match status::parse(&request.get_ref().data, "the request for a network")? {
             AttachCall::Attach(attach) => Write::Attach(AttachRequest { node: subject.node_id, ..attach }),
             AttachCall::Detach(task) => Write::Detach { node: subject.node_id, task },
@@ -424,7 +452,7 @@ impl Dispatcher for DispatcherService {
     }
 
     async fn leave(&self, request: Request<Empty>) -> Result<Response<Empty>, Status> {
-        let (subject, _) = self.admit(&request)?;
+        let subject = self.admit(&request)?;
         self.manager.hub.dismiss(&subject.node_id);
         let changed = self.manager.change_node(&subject.node_id, |node| {
             node.status.state = NodeState::Down;

@@ -7,7 +7,7 @@ use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::load::ServiceLoad;
 use gantry_planner::Concerned;
 use jiff::Timestamp;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, watch};
@@ -31,19 +31,19 @@ pub struct Hub {
 
 #[derive(Default)]
 struct Inner {
-    sessions: BTreeMap<NodeId, Session>,
+    sessions: HashMap<NodeId, Session>,
     /// The last heartbeat of each node, including nodes whose session ended, so that a daemon which restarts
     /// has its grace period.
-    heard: BTreeMap<NodeId, Instant>,
+    heard: HashMap<NodeId, Instant>,
     /// When each node last got a lease, also after it was dismissed.
-    leased: BTreeMap<NodeId, Instant>,
+    leased: HashMap<NodeId, Instant>,
     readers: BTreeMap<String, Reader>,
     /// Index of the last change to each node's specification under this leader, and the index from which on
     /// it knows all changes.
     specified: BTreeMap<NodeId, u64>,
     leads_from: Option<u64>,
     /// The last report of each node about the requests for services.
-    loads: BTreeMap<NodeId, (Timestamp, Vec<ServiceLoad>)>,
+    loads: HashMap<NodeId, (Timestamp, Vec<ServiceLoad>)>,
     /// Index of the last state whose news were announced to the sessions.
     announced: u64,
     /// The progress of each node that is behind that, the slowest node first.
@@ -135,6 +135,11 @@ impl Hub {
         self.publish(&inner);
         self.opened.notify_waiters();
         news
+    }
+
+    /// Records that a node is about to open a session. Until then it must not count as silent.
+    pub fn expect(&self, node: &NodeId) {
+        self.lock().heard.insert(node.clone(), Instant::now());
     }
 
     /// Waits until a node has a session.

@@ -102,6 +102,7 @@ impl Identity for IdentityService {
         let id = NodeId::from_random(random().map_err(|e| status(Error::trouble("make a node id", &e)))?);
         // This comes first, because a request that cannot be signed must not leave a node behind.
         let reply = self.sign(&record, &request.csr_pem, &id, role)?;
+        self.manager.hub.expect(&id);
         let change = Change::create(Object::Node(Box::new(new_node(id.clone(), role, availability))));
         match self.manager.store.propose(vec![change]).await {
             Ok(_) => {

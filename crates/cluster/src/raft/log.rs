@@ -47,6 +47,9 @@ const ONE_CALL: usize = 1 << 20;
 /// A file that is larger than this is compacted when it is opened, if it contains less.
 const SPACIOUS: u64 = 32 << 20;
 
+/// The file is read only when it is opened. redb would keep up to a gigabyte of it.
+const CACHE: usize = 4 << 20;
+
 /// The log.
 #[derive(Clone)]
 pub struct Log {
@@ -208,7 +211,7 @@ impl Entries {
 fn create(path: &Path) -> std::result::Result<Database, redb::DatabaseError> {
     let deadline = Instant::now() + CLOSING;
     loop {
-        match Database::create(path) {
+        match Database::builder().set_cache_size(CACHE).create(path) {
             Err(redb::DatabaseError::DatabaseAlreadyOpen) if Instant::now() < deadline => {
                 std::thread::sleep(IDLE / 10)
             }

@@ -32,7 +32,7 @@ const FORMAT: u32 = 2;
 /// Where the last field of the file begins.
 const STATE: &[u8] = br#","state":"#;
 /// Compression level of zstd. Snapshots are written often and read rarely.
-const COMPRESSION: i32 = 3;
+const COMPRESSION: i32 = 1;
 
 /// The content of a snapshot's file: compressed JSON, in [`lines`].
 #[derive(Serialize, Deserialize)]

@@ -22,6 +22,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
+/// The log of a large cluster may have so many bytes for each task, which is a quarter of what a snapshot has. With a fixed limit, a
+/// cluster that grows would write little but snapshots.
+const LOG_PER_TASK: usize = 256;
+
 /// This manager's part in Raft.
 pub struct Embedded {
     raft: Raft,
@@ -48,20 +52,20 @@ impl Embedded {
         let (log_path, own, keys) = (folder.join("log.redb"), folder.to_owned(), vault.clone());
         // The novice's file must be written before the first write to the log. With a non-empty log, the node
         // would not count as new.
-        let (novice, log) = blocking(move || {
+        let log = blocking(move || {
             let log = Log::open(&log_path, keys)?;
             Ok((Novice::open(&own, log.is_blank())?, log))
-        })
-        .await?;
+        });
         let disk = Disk::new(folder, vault.clone());
-        let machine = blocking(move || Machine::open(disk)).await?;
+        let (log, machine) = tokio::join!(log, blocking(move || Machine::open(disk)));
+        let ((novice, log), machine) = (log?, machine?);
         let config = openraft::Config { enable_elect: !novice.is_waiting(), ..raft_config(&timing) };
         let config = config.validate().map_err(|e| Error::trouble("configure Raft", &e))?;
         let (size, entries, network) = (log.size(), log.entries(), Network::new(dialer, generation));
         let raft = Raft::new(id.clone(), Arc::new(config), network, log, machine.clone())
             .await
             .map_err(|e| Error::trouble("start Raft", &e))?;
-        tokio::spawn(keep_small(raft.clone(), size, timing.snapshot_bytes));
+        tokio::spawn(keep_small(raft.clone(), machine.clone(), size, timing.snapshot_bytes));
         let novice = Arc::new(novice);
         if novice.is_waiting() {
             tokio::spawn(Arc::clone(&novice).until_member(raft.clone(), id.clone()));
@@ -301,8 +305,9 @@ impl Backend for Embedded {
 
 /// Follows the log's size, and makes a snapshot when it is large. A limit on the number of entries is not
 /// enough, because one specification may have a megabyte. Ends with the log.
-async fn keep_small(raft: Raft, mut size: watch::Receiver<usize>, largest: usize) {
-    while size.wait_for(|bytes| *bytes > largest).await.is_ok() {
+async fn keep_small(raft: Raft, machine: Machine, mut size: watch::Receiver<usize>, largest: usize) {
+    let is_large = |bytes: &usize| *bytes > largest.max(machine.state().tasks().len() * LOG_PER_TASK);
+    while size.wait_for(is_large).await.is_ok() {
         size.mark_unchanged();
         compact(&raft).await;
         // Entries that could not be removed now may be removed later.
