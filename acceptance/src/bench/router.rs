@@ -12,13 +12,16 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 15;
 /// How many connections wrk keeps open, and for how long it asks.
-const CLIENT: [&str; 4] = ["-t1", "-c64", "-d4s", "--latency"];
+const CLIENT: [&str; 4] = ["-t1", "-c64", "-d2s", "--latency"];
 const PAGE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 11));
 const PAGE_PORT: u16 = 8471;
-const PORTS: [u16; 3] = [8472, 8473, 8474];
+const PORTS: [u16; 4] = [8472, 8473, 8474, 8475];
 const HOST: &str = "bench.example";
+/// What the router and traefik tell a container beside X-Forwarded-For, in haproxy's words.
+const HEADERS: [&str; 4] =
+    ["X-Real-IP %[src]", "X-Forwarded-Proto http", "X-Forwarded-Port 80", "X-Forwarded-Host %[hdr(host)]"];
 /// Haproxy with its libraries.
 const HAPROXY: [&str; 13] = [
     "haproxy",
@@ -42,7 +45,8 @@ pub fn run() -> Result<(), String> {
     let folder = folder.path();
     let mut running = Programs(vec![nginx(folder)?, haproxy(folder)?]);
     let front = router(folder)?;
-    let mut sides = vec![("gantry", PORTS[0]), ("haproxy 3.2", PORTS[1])];
+    let mut sides =
+        vec![("gantry", PORTS[0]), ("haproxy 3.2", PORTS[1]), ("haproxy 3.2, the same headers", PORTS[3])];
     match traefik(folder) {
         Ok(child) => {
             running.0.push(child);
@@ -139,10 +143,16 @@ fn haproxy(folder: &Path) -> Result<Child, String> {
     let tree = newest::programs("haproxy", &HAPROXY, "usr/sbin/haproxy")?;
     let libraries = tree.join("usr/lib/x86_64-linux-gnu");
     let config = folder.join("haproxy.cfg");
+    let front = |port: u16, more: &str| {
+        format!(
+            "frontend f{port}\n bind 127.0.0.1:{port}\n acl shop hdr(host) -i {HOST}\n{more} use_backend b if shop\n"
+        )
+    };
     let text = format!(
         "global\n maxconn 4000\ndefaults\n mode http\n timeout connect 5s\n timeout client 60s\n timeout server 60s\n http-reuse always\n\
-         frontend f\n bind 127.0.0.1:{}\n acl shop hdr(host) -i {HOST}\n use_backend b if shop\nbackend b\n option forwardfor\n server s {PAGE}:{PAGE_PORT}\n",
-        PORTS[1]
+         {}{}backend b\n option forwardfor\n server s {PAGE}:{PAGE_PORT}\n",
+        front(PORTS[1], ""),
+        front(PORTS[3], &HEADERS.map(|header| format!(" http-request set-header {header}\n")).concat()),
     );
     write(&config, &text)?;
     let mut command = Command::new(libraries.join("ld-linux-x86-64.so.2"));

@@ -91,7 +91,7 @@ pub struct ResponseBody {
     kind: Kind,
     lease: Option<Lease>,
     /// The line about the request is written when the body has ended.
-    pub line: Option<Line>,
+    pub line: Option<Box<Line>>,
 }
 
 #[derive(Debug)]

@@ -8,13 +8,11 @@ use crate::proxy::{self, Client};
 use crate::rate::household;
 use crate::worker::Worker;
 use crate::{dial, sni, tcp};
-use hyper::body::Incoming;
 use hyper::rt::{Read, Write};
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustix::net::sockopt;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -22,6 +20,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 /// How long a client may take for a request's head, and how long it may be silent between two.
 const SILENCE: Duration = Duration::from_secs(60);
@@ -113,13 +112,11 @@ pub async fn serve_http<S>(worker: Rc<Worker>, stream: S, client: Client, is_htt
 where
     S: Read + Write + Unpin + Send + 'static,
 {
-    // Each poll locks the token, so the threads must not share one.
-    let leaving = worker.shared.leaving.child_token();
+    // Each poll of a token takes two locks, and each request polls twice. Asking for the end of a task takes none.
+    let leaving = tokio::task::spawn_local(worker.shared.leaving.clone().cancelled_owned());
+    let leaving = AbortOnDropHandle::new(leaving);
     let origin = Rc::new(Origin::from(client));
-    let service = service_fn(move |request: http::Request<Incoming>| {
-        let (worker, origin) = (Rc::clone(&worker), Rc::clone(&origin));
-        async move { Ok::<_, Infallible>(proxy::answer(worker, origin, request).await) }
-    });
+    let service = service_fn(move |request| proxy::answer(Rc::clone(&worker), Rc::clone(&origin), request));
     if is_http2 {
         let mut builder = http2::Builder::new(Here);
         builder.timer(TokioTimer::new()).max_header_list_size(HEAD as u32).max_concurrent_streams(256);
@@ -127,16 +124,18 @@ where
         let mut connection = std::pin::pin!(builder.serve_connection(stream, service));
         tokio::select! {
             ended = connection.as_mut() => return ended.map_err(io::Error::other),
-            () = leaving.cancelled() => connection.as_mut().graceful_shutdown(),
+            _ = leaving => connection.as_mut().graceful_shutdown(),
         }
         return connection.await.map_err(io::Error::other);
     }
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(SILENCE).max_buf_size(HEAD);
+    // To copy a short answer costs less than writev(2) does beyond send(2).
+    builder.writev(false);
     let mut connection = std::pin::pin!(builder.serve_connection(stream, service).with_upgrades());
     tokio::select! {
         ended = connection.as_mut() => return ended.map_err(io::Error::other),
-        () = leaving.cancelled() => connection.as_mut().graceful_shutdown(),
+        _ = leaving => connection.as_mut().graceful_shutdown(),
     }
     connection.await.map_err(io::Error::other)
 }

@@ -29,6 +29,9 @@ const WATCH: Duration = Duration::from_millis(250);
 const AGAIN: Duration = Duration::from_secs(5);
 /// How many connections wait until the router accepts them.
 const BACKLOG: i32 = 4096;
+/// Settings of glibc's allocator, which it reads only at the start. A worker serves many requests at once, but by default it
+/// keeps only seven free blocks of each size, and gives memory back to the kernel between two bursts.
+const ALLOCATOR: &str = "glibc.malloc.tcache_count=512:glibc.malloc.trim_threshold=4194304";
 
 /// Why the router does not follow.
 #[derive(Debug, thiserror::Error)]
@@ -150,7 +153,8 @@ impl Front {
         }
         if state.told.is_none() {
             self.take_over(&mut state);
-            self.supervisor.start(Command::spawn).map_err(FrontError::Start)?;
+            let spawn = |command: &mut Command| command.env("GLIBC_TUNABLES", ALLOCATOR).spawn();
+            self.supervisor.start(spawn).map_err(FrontError::Start)?;
         }
         let told = state.told.take();
         let had = told.as_ref().map(|told| self.doors(told)).unwrap_or_default();

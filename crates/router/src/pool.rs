@@ -6,6 +6,7 @@ use crate::dial;
 use crate::labels::Scheme;
 use crate::table::Table;
 use hyper::client::conn::{http1, http2};
+use hyper::rt::Executor;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -52,7 +53,7 @@ pub enum Connection {
 #[derive(Debug, Clone, Copy)]
 pub struct Here;
 
-impl<F: Future + 'static> hyper::rt::Executor<F> for Here {
+impl<F: Future + 'static> Executor<F> for Here {
     fn execute(&self, future: F) {
         tokio::task::spawn_local(async move { drop(future.await) });
     }
@@ -69,7 +70,7 @@ impl Pool {
                         return Ok(Connection::Own(sender));
                     }
                 }
-                Ok(Connection::Own(open(address, self.death(address)).await?))
+                Ok(Connection::Own(Box::pin(open(address, self.death(address))).await?))
             }
             Scheme::H2c => {
                 if let Some((sender, last)) = self.shared.borrow_mut().get_mut(&address)
@@ -78,27 +79,26 @@ impl Pool {
                     *last = Instant::now();
                     return Ok(Connection::Shared(sender.clone()));
                 }
-                let sender = open_shared(address, self.death(address)).await?;
+                let sender = Box::pin(open_shared(address, self.death(address))).await?;
                 self.shared.borrow_mut().insert(address, (sender.clone(), Instant::now()));
                 Ok(Connection::Shared(sender))
             }
         }
     }
 
-    /// Is cancelled when the node of an address is known to be dead.
-    fn death(&self, address: Address) -> CancellationToken {
+    /// Is cancelled when the node of an address is known to be dead; `None` for this node.
+    fn death(&self, address: Address) -> Option<CancellationToken> {
         let mut relays = self.relays.borrow_mut();
-        address.relay.map(|relay| relays.entry(relay.ip()).or_default().child_token()).unwrap_or_default()
+        address.relay.map(|relay| relays.entry(relay.ip()).or_default().child_token())
     }
 
     fn waiting(&self, address: Address, may_repeat: bool) -> Option<Sender> {
         let mut waiting = self.waiting.borrow_mut();
+        let here = waiting.get_mut(&address)?;
         // The last one was in use most recently.
-        let (_, since) = waiting.get(&address)?.last()?;
-        if since.elapsed() > if may_repeat { LONGEST } else { FRESH } {
-            return None;
-        }
-        waiting.get_mut(&address)?.pop().map(|(sender, _)| sender)
+        let is_young =
+            |(_, since): &mut (Sender, Instant)| since.elapsed() <= if may_repeat { LONGEST } else { FRESH };
+        here.pop_if(is_young).map(|(sender, _)| sender)
     }
 
     /// Takes a connection back.
@@ -135,22 +135,32 @@ impl Pool {
     }
 }
 
-async fn open(address: Address, death: CancellationToken) -> io::Result<Sender> {
+async fn open(address: Address, death: Option<CancellationToken>) -> io::Result<Sender> {
     let stream = dial::connect(address).await?;
-    let (sender, connection) =
-        http1::Builder::new().handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    // Its errors reach whoever has sent the request.
-    tokio::task::spawn_local(death.run_until_cancelled_owned(connection.with_upgrades()));
+    let (sender, connection) = http1::Builder::new()
+        .writev(false)
+        .handshake(TokioIo::new(stream))
+        .await
+        .map_err(io::Error::other)?;
+    drive(connection.with_upgrades(), death);
     Ok(sender)
 }
 
-async fn open_shared(address: Address, death: CancellationToken) -> io::Result<SharedSender> {
+async fn open_shared(address: Address, death: Option<CancellationToken>) -> io::Result<SharedSender> {
     let stream = dial::connect(address).await?;
     let mut builder = http2::Builder::new(Here);
     builder.timer(TokioTimer::new()).keep_alive_interval(Duration::from_secs(20));
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    tokio::task::spawn_local(death.run_until_cancelled_owned(connection));
+    drive(connection, death);
     Ok(sender)
+}
+
+/// Runs a connection. Its errors reach whoever has sent a request.
+fn drive(connection: impl Future + 'static, death: Option<CancellationToken>) {
+    match death {
+        Some(death) => Here.execute(death.run_until_cancelled_owned(connection)),
+        None => Here.execute(connection),
+    }
 }
 
 /// A pool that bodies can refer to.

@@ -1,6 +1,8 @@
 //! Answers one request: finds the service that wants it, chooses a task, and passes both directions on.
 //!
 //! A request is sent again only if that is safe: it never reached a container, or it only reads and has no body.
+//!
+//! The future of each request is copied a few times. So what rarely happens in it is in a box.
 
 use crate::answer::Answer;
 use crate::backend::{Counted, Service, Task, Waiting};
@@ -23,6 +25,7 @@ use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use std::borrow::Cow;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -60,10 +63,10 @@ pub async fn answer(
     worker: Rc<Worker>,
     origin: Rc<Origin>,
     request: Request<Incoming>,
-) -> Response<ResponseBody> {
+) -> Result<Response<ResponseBody>, Infallible> {
     let (begun, client) = (Instant::now(), origin.client);
     let (head, body) = request.into_parts();
-    let mut line = worker.shared.log.line(client, &head);
+    let mut line = worker.shared.log.line(client, &head).map(Box::new);
     let passage = Passage { worker, client, begun };
     let passed = passage.pass(&origin, head, body, &mut line).await;
     let mut response = passed.unwrap_or_else(|answer| answer.into_response().map(ResponseBody::text));
@@ -71,7 +74,7 @@ pub async fn answer(
         line.status = response.status().as_u16();
     }
     response.body_mut().line = line;
-    response
+    Ok(response)
 }
 
 /// One request on its way.
@@ -87,7 +90,7 @@ impl Passage {
         from: &Origin,
         mut head: Parts,
         body: Incoming,
-        line: &mut Option<Line>,
+        line: &mut Option<Box<Line>>,
     ) -> Result<Response<ResponseBody>, Answer> {
         let host = checked(&mut head)?;
         let table = self.worker.shared.table();
@@ -125,7 +128,7 @@ impl Passage {
         // Steps come later. What they set is not the client's to take off.
         let upgrade = headers::forward(&mut head, from, &host, share.target.passes_host);
         for step in guards.chain(&share.steps) {
-            step.before(&mut head, visit, &self.worker.shared.limits).await?;
+            Box::pin(step.before(&mut head, visit, &self.worker.shared.limits)).await?;
         }
         if let Some(line) = line
             && let Some(User(user)) = head.extensions.remove()
@@ -242,13 +245,13 @@ impl Passage {
                     if self.begun.elapsed() > PATIENCE {
                         return Err(Failure::NoTask(port));
                     }
-                    tokio::time::sleep(pause).await;
+                    Box::pin(tokio::time::sleep(pause)).await;
                     pause = (pause * 2).min(PAUSE.1);
                     later = self.present(service);
                     continue;
                 }
                 let left = PATIENCE.saturating_sub(self.begun.elapsed());
-                later = Some(self.worker.wait(service, left).await.ok_or(Failure::NoTask(None))?);
+                later = Some(Box::pin(self.worker.wait(service, left)).await.ok_or(Failure::NoTask(None))?);
                 continue;
             };
             let address = service.address(task, &share.target);

@@ -74,7 +74,8 @@ impl Certificates {
 
     fn find(&self, host: &str) -> Option<Arc<CertifiedKey>> {
         let known = self.by_name.read().unwrap_or_else(PoisonError::into_inner);
-        let wildcard = || known.get(&format!("*.{}", host.split_once('.')?.1));
+        let domain = host.split_once('.').filter(|_| !known.is_empty());
+        let wildcard = || known.get(&["*.", domain?.1].concat());
         known.get(host).or_else(wildcard).cloned()
     }
 }

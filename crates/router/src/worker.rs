@@ -20,8 +20,8 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
+use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{mpsc, watch};
-use tokio::task::LocalSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -197,9 +197,17 @@ impl Workers {
         for (number, handed) in inboxes.into_iter().enumerate() {
             let (sender, receiver) = mpsc::unbounded_channel();
             let parts = (Arc::clone(shared), tls.clone(), (Arc::clone(&desks), number));
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let thread = std::thread::Builder::new().name(format!("worker-{number}"));
-            thread.spawn(move || LocalSet::new().block_on(&runtime, work(parts, receiver, handed)))?;
+            let (started, start) = std::sync::mpsc::channel();
+            std::thread::Builder::new().name(format!("worker-{number}")).spawn(move || {
+                match Builder::new_current_thread().enable_all().build_local(LocalOptions::default()) {
+                    Ok(runtime) => {
+                        drop(started);
+                        runtime.block_on(work(parts, receiver, handed));
+                    }
+                    Err(error) => drop(started.send(error)),
+                }
+            })?;
+            start.recv().map_or(Ok(()), Err)?;
             listeners.push(sender);
         }
         Ok(Self { listeners, sockets: Mutex::default() })
