@@ -7,8 +7,12 @@ use crate::session::{Session, SessionError, Sessions};
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use tokio::io::AsyncRead;
 use tokio_util::sync::CancellationToken;
+
+/// A context as one stream: an archive, or a Dockerfile alone.
+pub type Archive = Box<dyn AsyncRead + Send + Unpin>;
 
 /// One build, as its backend sees it.
 #[derive(Clone)]
@@ -18,6 +22,8 @@ struct Inner {
     id: String,
     session: String,
     sessions: Sessions,
+    /// The context, if it comes in a request of its own and not through the session.
+    archive: Mutex<Option<Archive>>,
     order: Order,
     progress: Progress,
     stopped: CancellationToken,
@@ -42,11 +48,12 @@ impl Build {
         id: String,
         session: String,
         sessions: Sessions,
+        archive: Option<Archive>,
         order: Order,
-        progress: Progress,
         stopped: CancellationToken,
     ) -> Build {
-        Build(Arc::new(Inner { id, session, sessions, order, progress, stopped, note: OnceLock::new() }))
+        let (archive, progress, note) = (Mutex::new(archive), Progress::default(), OnceLock::new());
+        Build(Arc::new(Inner { id, session, sessions, archive, order, progress, stopped, note }))
     }
 
     /// The id that the client chose.
@@ -74,9 +81,26 @@ impl Build {
         &self.0.note
     }
 
+    /// Whether the client has named a session. One of `POST /build` need not.
+    pub fn has_session(&self) -> bool {
+        !self.0.session.is_empty()
+    }
+
     /// The client's session. It may come later than the build, so it is waited for.
     pub async fn session(&self) -> Result<Session, SessionError> {
         self.0.sessions.wait(&self.0.session).await
+    }
+
+    /// The archive with the id that [`crate::options::Context::Upload`] has. It can be read once.
+    pub async fn upload(&self, id: &str) -> Result<Archive, SessionError> {
+        match self.take_archive() {
+            Some(archive) => Ok(archive),
+            None => Ok(Box::new(self.session().await?.upload(id).await?)),
+        }
+    }
+
+    pub(crate) fn take_archive(&self) -> Option<Archive> {
+        self.0.archive.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// The session that has a directory: the one that the options name for it, or the build's own.

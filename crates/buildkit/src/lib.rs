@@ -23,14 +23,14 @@ mod status;
 mod usage;
 
 pub use backend::{Answer, Backend, Exported, Image, Request, Subject, Worker};
-pub use build::{Build, Order};
+pub use build::{Archive, Build, Order};
 pub use exporter::{Exporter, InvalidExporter, Layout, Target};
 pub use failure::{Excerpt, Failure};
 pub use history::{Change, Query, Record, Steps};
 pub use options::Options;
 pub use progress::{CANCELED, Progress, Watcher};
 pub use registry::Refused;
-pub use server::direct::{Direct, Told};
+pub use server::direct::{Direct, Origin, Told};
 pub use server::{Server, Space};
 pub use session::{Offer, Session, SessionError, Sessions};
 pub use source::Source;

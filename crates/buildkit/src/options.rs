@@ -1,6 +1,6 @@
 //! Options are what `docker build` was told about one Dockerfile. Clients send them as text under names of BuildKit.
 
-mod context;
+pub(crate) mod context;
 mod read;
 
 pub use context::Context;

@@ -12,6 +12,7 @@ mod running;
 mod tunnel;
 
 use crate::backend::Backend;
+use crate::build::Archive;
 use crate::proto::moby::buildkit::v1::control_server::ControlServer;
 use crate::proto::moby::buildkit::v1::frontend::llb_bridge_server::LlbBridgeServer;
 use crate::registry::Registry;
@@ -23,6 +24,7 @@ use results::Results;
 use running::Running;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
@@ -41,6 +43,8 @@ struct Shared<B: Backend> {
 pub struct Space<O> {
     sessions: Sessions,
     builds: Arc<Registry<Arc<Running<O>>>>,
+    /// Builds that wait for a request with their context.
+    uploads: Arc<Registry<mpsc::Sender<Archive>>>,
     results: Results<O>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -48,8 +52,8 @@ pub struct Space<O> {
 
 impl<O> Default for Space<O> {
     fn default() -> Space<O> {
-        let (sessions, builds, results, tasks, stop) = Default::default();
-        Space { sessions, builds, results, tasks, stop }
+        let (sessions, builds, uploads, results, tasks, stop) = Default::default();
+        Space { sessions, builds, uploads, results, tasks, stop }
     }
 }
 
@@ -77,6 +81,11 @@ impl<B: Backend> Server<B> {
     /// A server whose clients meet those of other servers in a space. So each connection can have a backend of its own.
     pub fn within(space: Arc<Space<B::Output>>, backend: B) -> Server<B> {
         Server(Arc::new(Shared { backend, space }))
+    }
+
+    /// Its backend.
+    pub fn backend(&self) -> &B {
+        &self.0.backend
     }
 
     /// Its space.

@@ -138,7 +138,9 @@ impl Sessions {
 
     /// The session with this id. It may come later than the build that wants it, so it is waited for, 5 seconds at most.
     pub async fn wait(&self, id: &str) -> Result<Session, SessionError> {
-        self.0.wait(id).await.ok_or_else(|| SessionError::Missing(id.chars().take(100).collect()))
+        // No session has an empty id.
+        let found = if id.is_empty() { None } else { self.0.wait(id).await };
+        found.ok_or_else(|| SessionError::Missing(id.chars().take(100).collect()))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// The address of what the client was given on its standard input, up to the path.
-const UPLOAD: &str = "http://buildkit-session/";
+pub(crate) const UPLOAD: &str = "http://buildkit-session/";
 
 /// Where files or an image come from.
 #[derive(Clone, PartialEq, Eq)]

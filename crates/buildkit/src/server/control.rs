@@ -43,7 +43,7 @@ impl<B: Backend> Control for Server<B> {
         let stopped = self.0.space.stop.child_token();
         // This call is dropped when the client breaks it off.
         let _stop = stopped.clone().drop_guard();
-        let build = self.0.space.tasks.spawn(Arc::clone(&self.0).build(request.into_inner(), stopped));
+        let build = self.0.space.tasks.spawn(Arc::clone(&self.0).build(request.into_inner(), None, stopped));
         let exporter_response = build.await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(Response::new(SolveResponse { exporter_response }))
     }

@@ -3,12 +3,11 @@
 use super::Shared;
 use super::results::Graph;
 use crate::backend::{Answer, Backend, Image, Request, Subject};
-use crate::build::{Build, Order};
+use crate::build::{Archive, Build, Order};
 use crate::exporter;
 use crate::failure::Failure;
 use crate::history::{Record, Steps};
 use crate::options::{Cache, Context, Options};
-use crate::progress::Progress;
 use crate::proto::moby::buildkit::v1::SolveRequest;
 use crate::proto::pb::Definition;
 use crate::registry::PATIENCE;
@@ -87,6 +86,7 @@ impl<B: Backend> Shared<B> {
     pub(super) async fn build(
         self: Arc<Self>,
         mut request: SolveRequest,
+        archive: Option<Archive>,
         stopped: CancellationToken,
     ) -> Result<BTreeMap<String, String>, Failure> {
         let (returned, result) = oneshot::channel();
@@ -96,7 +96,7 @@ impl<B: Backend> Shared<B> {
         };
         let (id, session) = (request.r#ref.clone(), request.session.clone());
         let running = Arc::new(Running {
-            build: Build::new(id, session, self.space.sessions.clone(), order, Progress::default(), stopped),
+            build: Build::new(id, session, self.space.sessions.clone(), archive, order, stopped),
             inputs: std::mem::take(&mut request.frontend_inputs),
             started: Timestamp::now(),
             returned: Mutex::new(Some(returned)),
@@ -113,6 +113,14 @@ impl<B: Backend> Shared<B> {
             None => self.conduct(&running, &request, result).await,
         };
         self.end(&running).await;
+        if let Some(mut unread) = running.build.take_archive() {
+            // Some clients read no answer before they have sent everything.
+            let _ = self
+                .space
+                .stop
+                .run_until_cancelled(tokio::io::copy(&mut unread, &mut tokio::io::sink()))
+                .await;
+        }
         self.backend.over(&running.build, outcome.as_ref().err());
         // The client's call for the status may still be on its way.
         let stop = self.space.stop.clone();

@@ -1,6 +1,6 @@
 //! The backend of BuildKit's protocol: each call is passed to the builder.
 
-use super::client::Client;
+use super::client::{Client, Logins};
 use super::export::Export;
 use super::history::History;
 use super::recipe::platforms;
@@ -20,13 +20,14 @@ use gantry_model::build::Event;
 use gantry_rights::{Act, Kind, Verb};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// This node's builder, for one connection of a client.
 pub struct Backend {
     daemon: Arc<Daemon>,
     actor: Actor,
     history: History,
+    logins: OnceLock<Logins>,
 }
 
 /// Whether a build was admitted.
@@ -39,7 +40,12 @@ fn admitted(build: &Build) -> Option<&Admitted> {
 impl Backend {
     /// `history` is that of the actor's tenant.
     pub(super) fn new(daemon: Arc<Daemon>, actor: Actor, history: History) -> Backend {
-        Backend { daemon, actor, history }
+        Backend { daemon, actor, history, logins: OnceLock::new() }
+    }
+
+    /// Takes the credentials that have come with the request. They count before those of a session.
+    pub fn log_in(&self, logins: Logins) {
+        self.logins.get_or_init(|| logins);
     }
 
     /// Admits a build when it first wants something done. Clients begin others only to ask what the builder can do.
@@ -134,7 +140,8 @@ impl gantry_buildkit::Backend for Backend {
         tell_of_what_is_ignored(build, &request.options, &journal);
         let others = request.inputs.into_iter().map(|(id, image)| Ok((id, image.output.image()?.0.clone())));
         let others = others.collect::<Result<BTreeMap<_, _>, Failure>>()?;
-        let client = Client::new(build.clone(), request.options, others, node.clone(), pass);
+        let logins = self.logins.get().cloned().unwrap_or_default();
+        let client = Client::new(build.clone(), request.options, others, logins, node.clone(), pass);
         if let Subject::Source(source) = &request.subject {
             let output = Output::fetch(node, source, &client, &journal).await?;
             return Ok(Answer::Images(vec![Image {

@@ -30,6 +30,9 @@ use tokio::sync::OnceCell;
 /// The name under which Docker's clients keep the login of Docker Hub.
 const HUB: &str = "registry-1.docker.io";
 
+/// Credentials by registry.
+pub type Logins = BTreeMap<String, RegistryAuth>;
+
 /// The client of one build.
 pub struct Client {
     build: Build,
@@ -38,6 +41,7 @@ pub struct Client {
     pass: Arc<Pass>,
     /// Other builds of the same client, whose images are contexts of this one.
     others: BTreeMap<String, Running>,
+    logins: Logins,
     /// The main context, if it came as one archive.
     archive: OnceCell<Arc<Context>>,
     recipe: OnceLock<Arc<Recipe>>,
@@ -50,6 +54,7 @@ impl Client {
         build: Build,
         options: Options,
         others: BTreeMap<String, Running>,
+        logins: Logins,
         node: Node,
         pass: Arc<Pass>,
     ) -> Client {
@@ -59,6 +64,7 @@ impl Client {
             node,
             pass,
             others,
+            logins,
             archive: OnceCell::new(),
             recipe: OnceLock::new(),
             agents: agent::Agents::default(),
@@ -140,9 +146,9 @@ impl Client {
     }
 
     async fn unpack(&self, id: &str) -> Result<Arc<Context>> {
-        let archive = self.session().await?.upload(id).await.map_err(|error| of_session(&error))?;
+        let archive = self.build.upload(id).await.map_err(|error| of_session(&error))?;
         let (builder, reader) = (self.node.builder.clone(), body::blocking(archive));
-        let unpacked = tokio::task::spawn_blocking(move || builder.contexts().unpack(reader)).await;
+        let unpacked = tokio::task::spawn_blocking(move || super::classic::unpack(&builder, reader)).await;
         unpacked.map_err(|_| gantry_builder::Error::from(Cause::Cancelled("unpacking the context")))?
     }
 
@@ -229,13 +235,21 @@ impl Inputs for Client {
 
     fn secret<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Vec<u8>>>> {
         Box::pin(async move {
+            if !self.build.has_session() {
+                return Ok(None);
+            }
             let secret = self.session().await?.secret(id).await.map_err(|error| of_session(&error))?;
             Ok(secret.map(|secret| secret.reveal().to_vec()))
         })
     }
 
     fn agent<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<PathBuf>>> {
-        Box::pin(async move { self.agents.socket(id, &self.session().await?, &self.node.run_root).await })
+        Box::pin(async move {
+            if !self.build.has_session() {
+                return Ok(None);
+            }
+            self.agents.socket(id, &self.session().await?, &self.node.run_root).await
+        })
     }
 
     fn cache_folder<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Arc<dyn Folder>>> {
@@ -256,6 +270,9 @@ impl Inputs for Client {
 
     fn credentials<'a>(&'a self, registry: &'a str) -> BoxFuture<'a, Option<RegistryAuth>> {
         Box::pin(async move {
+            if let Some(login) = self.logins.get(registry) {
+                return Some(login.clone());
+            }
             let host = if registry == DEFAULT_DOMAIN { HUB } else { registry };
             // Without a login, the registry itself says what is missing.
             let login = self.session().await.ok()?.credentials(host).await.ok()??;

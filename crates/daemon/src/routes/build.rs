@@ -8,8 +8,10 @@ use crate::daemon::{Daemon, Shared};
 use crate::http::hijack::Hijack;
 use crate::http::{ApiError, Call, Json, Reply, body, progress, stream};
 use crate::rights::Actor;
+use crate::rights::credentials::random;
 use crate::server::peer::Caller;
 use crate::telemetry::span::carried;
+use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use axum::routing::post;
@@ -25,10 +27,13 @@ use gantry_builder::{Kept, Removal};
 use gantry_buildkit::{Direct, Offer, Server, Told};
 use http::HeaderMap;
 use jiff::Timestamp;
+use serde::Deserialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio_stream::wrappers::UnboundedReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The endpoints.
@@ -58,12 +63,16 @@ async fn session(daemon: Shared, actor: Actor, headers: HeaderMap, hijack: Hijac
     })
 }
 
-/// `POST /build`. Clients with a session ask for version 2 and read BuildKit's status messages; others read lines of text.
+/// `POST /build`. Clients that ask for version 2 read BuildKit's status messages; others read lines of text.
 async fn build(daemon: Shared, actor: Actor, call: Call, request: Request) -> Reply {
     let order = Order::read(&call, request.headers())?;
     let remote = call.query.text("remote").filter(|remote| !remote.is_empty());
-    if call.query.text("version") == Some("2") && remote == Some("client-session") {
-        return Ok(build_in_session(&daemon.builds.server(&daemon, actor)?, &call, order));
+    if call.query.text("version") == Some("2") {
+        let server = daemon.builds.server(&daemon, actor)?;
+        return match call.query.text("buildid").and_then(|id| id.strip_prefix("upload-request:")) {
+            Some(id) => upload(&server, id, request.into_body()).await,
+            None => build_as_buildkit(&server, &call, order, request.into_body()),
+        };
     }
     let origin = match remote {
         Some(url) => Origin::Remote(url.to_owned()),
@@ -74,10 +83,62 @@ async fn build(daemon: Shared, actor: Actor, call: Call, request: Request) -> Re
         .await
 }
 
-fn build_in_session(server: &Server<Backend>, call: &Call, order: Order) -> Response {
-    let text = |name: &str| call.query.text(name).unwrap_or_default().to_owned();
-    let id = Some(text("buildid")).filter(|id| !id.is_empty()).unwrap_or_else(|| text("session"));
-    let direct = Direct { id, session: text("session"), options: order.options, names: order.names };
+/// Gives the body to the build that waits for it, and answers when that has read it.
+async fn upload(server: &Server<Backend>, id: &str, body: Body) -> Reply {
+    let read = CancellationToken::new();
+    let reading = read.clone().drop_guard();
+    let body = body.into_data_stream().inspect(move |_| {
+        let _ = &reading;
+    });
+    if !server.upload(id, Box::new(body::reader(Body::from_stream(body)))).await {
+        return Err(ApiError::not_found(format!(
+            "take the context of build {id:?}: no such build waits for one"
+        )));
+    }
+    read.cancelled().await;
+    Ok(Response::default())
+}
+
+/// An entry of the parameter `outputs`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Output {
+    r#type: String,
+    attrs: Option<BTreeMap<String, String>>,
+}
+
+fn build_as_buildkit(server: &Server<Backend>, call: &Call, order: Order, body: Body) -> Reply {
+    let text = |name: &str| call.query.text(name).filter(|text| !text.is_empty());
+    if order.network.is_some() {
+        let mode = text("networkmode").unwrap_or_default();
+        return Err(ApiError::bad_request(format!(
+            "build with network mode {mode:?}: version 2 takes default, host and none; version 1 takes any network"
+        )));
+    }
+    server.backend().log_in(order.logins);
+    let origin = match text("remote") {
+        Some("client-session") => gantry_buildkit::Origin::Session,
+        Some("upload-request") => gantry_buildkit::Origin::Upload,
+        Some(address) => gantry_buildkit::Origin::Remote(address.to_owned()),
+        None => gantry_buildkit::Origin::Body(Box::new(body::reader(body))),
+    };
+    let outputs: Option<Vec<Output>> = call.query.json("outputs")?;
+    let id = match text("buildid").or(text("session")) {
+        Some(id) => id.to_owned(),
+        None => format!("{:032x}", u128::from_ne_bytes(random()?)),
+    };
+    let direct = Direct {
+        id,
+        session: text("session").unwrap_or_default().to_owned(),
+        options: order.options,
+        names: order.names,
+        outputs: outputs
+            .into_iter()
+            .flatten()
+            .map(|one| (one.r#type, one.attrs.unwrap_or_default()))
+            .collect(),
+        origin,
+    };
     let lines = server.order(direct).map(|told| {
         let message = match told {
             Told::Status(message) => JsonMessage {
@@ -92,7 +153,7 @@ fn build_in_session(server: &Server<Backend>, call: &Call, order: Order) -> Resp
         };
         Ok(Bytes::from(message.to_line()))
     });
-    stream::chunks("application/json", lines)
+    Ok(stream::chunks("application/json", lines))
 }
 
 /// `POST /gantry/build`.
