@@ -90,7 +90,12 @@ impl Outputs {
                 }
                 Some(("tar", value)) => is_packed = syntax::boolean("tar", value)?,
                 // Images always have these forms.
-                Some(("oci-mediatypes" | "unpack", _)) => {}
+                Some(("oci-mediatypes" | "unpack", _) | ("compression", "gzip")) => {}
+                Some(("compression" | "compression-level" | "force-compression", _)) => {
+                    eprintln!(
+                        "WARNING: {field} has no effect: layers are compressed with gzip when they are pushed"
+                    );
+                }
                 _ => {
                     return Err(bad(&format!(
                         "{field:?} is not type=, dest=, name=, push=, tar= or rewrite-timestamp="
