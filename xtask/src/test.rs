@@ -92,6 +92,9 @@ fn run_suites(
             continue;
         }
         steps.run(name, &mut command()?);
+        if name == "cluster" && choice.names.is_empty() {
+            steps.run("cluster on etcd", command()?.env("GANTRY_STORE", "etcd"));
+        }
         for runtime in OTHER_RUNTIMES.into_iter().filter(|_| name == "oci") {
             steps.run(&format!("{name} {runtime}"), command()?.env("OCI_RUNTIME", runtime));
         }

@@ -7,7 +7,9 @@ use crate::nodes::{Nodes, Setup};
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
-const ROUNDS: usize = 9;
+/// The speed of a shared machine drifts by more than a class costs. So rounds are many and short, and each has its own ratio.
+const ROUNDS: usize = 101;
+const SPAN: Duration = Duration::from_millis(200);
 /// More than this machine can carry.
 const LIMITS: &str = "--network-in-limit 400gbit --network-out-limit 400gbit";
 
@@ -30,6 +32,7 @@ pub fn run() -> Result<(), String> {
     let sides = [
         ("no class", start(&plain, "free", 1, ""), &far),
         ("limits", start(&plain, "limited", 1, "--label gantry.class=own"), &far),
+        ("no class, both nodes with --network-rate", start(&shaped, "free", 1, ""), &far_shaped),
         (
             "limits and promises, both nodes with --network-rate",
             start(&shaped, "promised", 1, "--label gantry.class=own"),
@@ -39,28 +42,27 @@ pub fn run() -> Result<(), String> {
     let mut values = sides.each_ref().map(|_| [Vec::new(), Vec::new()]);
     for _ in 0..ROUNDS {
         for ((_, near, far), [rates, times]) in sides.iter().zip(&mut values) {
-            rates.push(near.flow_to(&far.listen()).rate(Duration::from_secs(1)) / 1e3);
+            rates.push(near.flow_to(&far.listen()).rate(SPAN) / 1e3);
             times.push(
                 round_trip(near.flow_to(&far.listen()))
                     .map_err(|error| format!("measure a round trip: {error}"))?,
             );
         }
     }
-    let medians = values.map(|both| both.map(median));
-    let row = |((name, ..), [rate, time]): (&(&str, _, _), [f64; 2])| {
-        let [base_rate, base_time] = medians[0];
+    let [base_rates, base_times] = &values[0];
+    let row = |((name, ..), [rates, times]): (&(&str, _, _), &[Vec<f64>; 2])| {
         vec![
             (*name).to_owned(),
-            format!("{rate:.1}"),
-            format!("{:.3}", rate / base_rate),
-            format!("{time:.1}"),
-            format!("{:+.1}", time - base_time),
+            format!("{:.1}", median(rates.clone())),
+            format!("{:.3}", median(rates.iter().zip(base_rates).map(|(rate, base)| rate / base).collect())),
+            format!("{:.1}", median(times.clone())),
+            format!("{:+.1}", median(times.iter().zip(base_times).map(|(time, base)| time - base).collect())),
         ]
     };
     println!("one TCP connection to another node on an overlay network, {ROUNDS} rounds in turn, medians");
     table(
         &["class", "Gbit/s", "ratio", "round trip, µs", "more"],
-        &sides.iter().zip(medians).map(row).collect::<Vec<_>>(),
+        &sides.iter().zip(&values).map(row).collect::<Vec<_>>(),
     );
     Ok(())
 }
@@ -78,5 +80,5 @@ fn round_trip(Flow { mut sender, mut receiver }: Flow) -> std::io::Result<f64> {
         receiver.write_all(b"x").and_then(|()| sender.read_exact(&mut [0]))?;
         Ok(begin.elapsed().as_secs_f64() * 1e6)
     };
-    (0..5000).map(&mut once).collect::<std::io::Result<_>>().map(median)
+    (0..500).map(&mut once).collect::<std::io::Result<_>>().map(median)
 }

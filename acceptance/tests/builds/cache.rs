@@ -5,7 +5,8 @@ use crate::project::Project;
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
 use acceptance::suite::Case;
-use acceptance::wait;
+use acceptance::{packages, wait};
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 /// The cases.
@@ -13,6 +14,7 @@ pub const CASES: &[Case<Bench>] = &[
     ("only_what_has_changed_runs_again", only_what_has_changed_runs_again),
     ("builds_at_the_same_time_share_their_steps", builds_at_the_same_time_share_their_steps),
     ("the_cache_can_be_seen_and_removed", the_cache_can_be_seen_and_removed),
+    ("a_prune_takes_the_files_from_the_disk", a_prune_takes_the_files_from_the_disk),
     ("caches_outside_the_node_save_the_steps_of_others", caches_outside_the_node_save_the_steps_of_others),
     ("equal_inputs_give_equal_images", equal_inputs_give_equal_images),
 ];
@@ -68,6 +70,22 @@ fn the_cache_can_be_seen_and_removed(bench: &Bench) {
     let listed = docker.ok("buildx du --verbose");
     assert!(!listed.contains("seen-and-removed"), "{listed}");
     assert_eq!(cached(&project.build(&docker, "")), 1);
+}
+
+fn a_prune_takes_the_files_from_the_disk(bench: &Bench) {
+    let docker = bench.docker();
+    let text = format!("FROM {IMAGE}\nRUN --mount=type=cache,target=/c touch /pruned-step /c/pruned-mount\n");
+    Project::new(&text).build(&docker, "-o type=cacheonly");
+    let data = bench.nodes.playground().node(1).expect("the node").data.clone();
+    let search = ["-ignore_readdir_race", "-name", "pruned-*"];
+    let found = || packages::printed(Command::new("find").arg(&data).args(search));
+    let before = found();
+    assert!(before.contains("pruned-step") && before.contains("pruned-mount"), "{before}");
+    docker.ok("buildx prune --force");
+    wait::until("the files are gone", Duration::from_secs(10), || {
+        let left = found();
+        wait::that(left.is_empty(), left)
+    });
 }
 
 fn caches_outside_the_node_save_the_steps_of_others(bench: &Bench) {

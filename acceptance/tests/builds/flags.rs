@@ -5,12 +5,18 @@ use crate::project::Project;
 use acceptance::nodes::IMAGE;
 use acceptance::suite::Case;
 use acceptance::wait;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
     ("flags_shape_the_steps", flags_shape_the_steps),
+    (
+        "an_insecure_step_has_more_capabilities_if_it_is_allowed",
+        an_insecure_step_has_more_capabilities_if_it_is_allowed,
+    ),
+    ("steps_run_below_the_given_cgroup", steps_run_below_the_given_cgroup),
     ("questions_are_answered_without_a_build", questions_are_answered_without_a_build),
     ("a_result_goes_to_several_places_or_none", a_result_goes_to_several_places_or_none),
     ("a_step_reaches_the_clients_agent", a_step_reaches_the_clients_agent),
@@ -55,6 +61,30 @@ fn flags_shape_the_steps(bench: &Bench) {
         Project::new(&format!("FROM {base}\n")).build(&docker, &format!("-t shaped {flag}"));
         assert_eq!(docker.ok("run --rm shaped cat /f"), expected);
     }
+}
+
+fn an_insecure_step_has_more_capabilities_if_it_is_allowed(bench: &Bench) {
+    let (docker, note) = (bench.docker(), "grep CapEff /proc/self/status | cut -f2");
+    let project = Project::new(&format!(
+        "FROM {IMAGE}\nRUN {note} >/usual\nRUN --security=insecure {note} >/insecure\n"
+    ));
+    let refused = project.try_build(&docker, "");
+    assert!(refused.code != 0 && refused.err.contains("security.insecure"), "{}", refused.err);
+    project.build(&docker, "-t capable --allow security.insecure");
+    let [usual, insecure] = ["usual", "insecure"].map(|name| {
+        u64::from_str_radix(&docker.ok(&format!("run --rm capable cat /{name}")), 16).expect("capabilities")
+    });
+    assert!(insecure & usual == usual && insecure != usual, "{insecure:x} beside {usual:x}");
+}
+
+fn steps_run_below_the_given_cgroup(bench: &Bench) {
+    // What is below the node's cgroup is removed with the node.
+    let parent = format!("{}/steps", bench.nodes.playground().node(1).expect("the node").cgroup);
+    let project = Project::new(&format!("FROM {IMAGE}\nRUN cat /proc/self/cgroup\n"));
+    let told = project.build(&bench.docker(), &format!("--no-cache --cgroup-parent /{parent}"));
+    // With cgroup v2 a namespace hides the path from the step.
+    let is_made = Path::new("/sys/fs/cgroup").join(&parent).exists();
+    assert!(told.contains(&format!(":/{parent}/")) || is_made, "{told}");
 }
 
 fn questions_are_answered_without_a_build(bench: &Bench) {

@@ -13,6 +13,8 @@ pub const CASES: &[Case<Bench>] = &[
     ("archives_and_texts_become_files", archives_and_texts_become_files),
     ("mounts_of_a_step_leave_nothing_in_the_image", mounts_of_a_step_leave_nothing_in_the_image),
     ("a_mistake_is_shown_in_its_line", a_mistake_is_shown_in_its_line),
+    ("a_dockerfile_has_its_own_list_of_ignored_files", a_dockerfile_has_its_own_list_of_ignored_files),
+    ("only_dockers_front_end_can_be_named", only_dockers_front_end_can_be_named),
     ("stages_can_form_a_long_chain", stages_can_form_a_long_chain),
 ];
 
@@ -113,6 +115,30 @@ fn a_mistake_is_shown_in_its_line(bench: &Bench) {
         for expected in ["unknown instruction: FOO", ">>> FOO bar"] {
             assert!(answer.err.contains(expected), "{expected}: {}", answer.err);
         }
+    }
+}
+
+fn a_dockerfile_has_its_own_list_of_ignored_files(bench: &Bench) {
+    let project = Project::new(&format!("FROM {IMAGE}\nCOPY *.txt /in/\n"));
+    let project = project.with("a.txt", "a").with("b.txt", "b");
+    let project = project.with(".dockerignore", "a.txt").with("Dockerfile.dockerignore", "b.txt");
+    for docker in [bench.docker(), bench.gantry()] {
+        project.build(&docker, "-t ignoring");
+        assert_eq!(docker.ok("run --rm ignoring ls /in"), "a.txt");
+    }
+}
+
+fn only_dockers_front_end_can_be_named(bench: &Bench) {
+    let docker = bench.docker();
+    let naming = |front_end: &str| {
+        Project::new(&format!("# syntax={front_end}\nFROM {IMAGE}\nCOPY --link f /d/f\n")).with("f", "linked")
+    };
+    naming("docker/dockerfile:1").build(&docker, "-t linked");
+    assert_eq!(docker.ok("run --rm linked cat /d/f"), "linked");
+    let answer = naming("example.org/other:1").try_build(&docker, "");
+    assert_ne!(answer.code, 0);
+    for expected in ["is not supported", "1 | >>> # syntax=example.org/other:1"] {
+        assert!(answer.err.contains(expected), "{expected}: {}", answer.err);
     }
 }
 

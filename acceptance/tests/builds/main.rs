@@ -45,6 +45,11 @@ impl Bench {
         self.nodes.docker(1).by(self.stock.join("docker"))
     }
 
+    /// Debian 12's client 20.10, which orders its builds by `POST /build?version=2`.
+    pub fn debians(&self) -> Docker {
+        self.nodes.docker(1).by("/usr/bin/docker".into()).with("DOCKER_BUILDKIT", "1")
+    }
+
     /// Gantry's own client.
     pub fn gantry(&self) -> Docker {
         self.nodes.cli(1)

@@ -18,6 +18,7 @@ const PACKAGES: &str = "https://spdx.dev/Document";
 pub const CASES: &[Case<Bench>] = &[
     ("results_become_files_of_the_client", results_become_files_of_the_client),
     ("images_become_archives_that_can_be_loaded", images_become_archives_that_can_be_loaded),
+    ("another_compression_gives_a_warning", another_compression_gives_a_warning),
     (
         "an_image_becomes_a_folder_with_which_a_build_begins",
         an_image_becomes_a_folder_with_which_a_build_begins,
@@ -37,7 +38,7 @@ fn results_become_files_of_the_client(bench: &Bench) {
         "FROM {IMAGE} AS make\nRUN mkdir -p /out/d && echo one >/out/one && ln /out/one /out/d/same && ln -s one /out/link\n\
          FROM scratch\nCOPY --from=make /out /\n"
     ));
-    for (name, docker) in [("stock", bench.docker()), ("own", bench.gantry())] {
+    for (name, docker) in [("stock", bench.docker()), ("own", bench.gantry()), ("debians", bench.debians())] {
         let folder = bench.nodes.path(name);
         let archive = folder.with_extension("tar");
         project.build(&docker, &format!("-o type=local,dest={}", folder.display()));
@@ -65,6 +66,18 @@ fn images_become_archives_that_can_be_loaded(bench: &Bench) {
             assert_eq!(docker.ok(&format!("run --rm packed:{kind} cat /f")), "packed");
             docker.ok(&format!("rmi packed:{kind}"));
         }
+    }
+}
+
+fn another_compression_gives_a_warning(bench: &Bench) {
+    let project = Project::new(&format!("FROM {IMAGE}\nRUN echo packed >/f\n"));
+    for (name, docker) in [("stock", bench.docker()), ("own", bench.gantry())] {
+        let archive = bench.nodes.path(&format!("zstd-{name}.tar")).display().to_string();
+        let told =
+            project.build(&docker, &format!("-o type=oci,dest={archive},name=zstd:{name},compression=zstd"));
+        assert!(told.contains("compression=zstd has no effect"), "{name}: {told}");
+        docker.ok(&format!("load -i {archive}"));
+        assert_eq!(docker.ok(&format!("run --rm zstd:{name} cat /f")), "packed");
     }
 }
 

@@ -4,7 +4,8 @@ use crate::Bench;
 use crate::project::Project;
 use acceptance::nodes::IMAGE;
 use acceptance::suite::Case;
-use acceptance::wait;
+use acceptance::{http, wait};
+use serde_json::Value;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -12,6 +13,15 @@ use std::time::Duration;
 pub const CASES: &[Case<Bench>] = &[
     ("a_context_is_a_repository_a_url_or_the_input", a_context_is_a_repository_a_url_or_the_input),
     ("bake_reads_a_remote_definition", bake_reads_a_remote_definition),
+    ("debians_client_names_a_repository_or_a_url", debians_client_names_a_repository_or_a_url),
+    (
+        "debians_client_uploads_a_context_beside_its_secrets",
+        debians_client_uploads_a_context_beside_its_secrets,
+    ),
+    (
+        "a_request_without_a_session_gets_buildkits_messages",
+        a_request_without_a_session_gets_buildkits_messages,
+    ),
 ];
 
 const GIT: &str = "git://127.0.0.1:9419/shop.git";
@@ -103,4 +113,59 @@ fn bake_reads_a_remote_definition(bench: &Bench) {
         assert_eq!(docker.ok("run --rm remote cat /f"), expected, "{arguments}");
         docker.ok("rmi remote");
     }
+}
+
+fn debians_client_names_a_repository_or_a_url(bench: &Bench) {
+    let (_served, docker) = (Served::start(bench), bench.debians());
+    for (context, expected) in [(format!("{GIT}#main:deep"), "deep"), (format!("{WEB}/shop.tgz"), "top")] {
+        let answer = docker.try_run(["build", "--progress=plain", "-t", "remote", &context]);
+        // The client shows numbered steps only for BuildKit's messages.
+        assert!(answer.code == 0 && answer.err.contains("#1 "), "{context}: {answer:?}");
+        assert_eq!(docker.ok("run --rm remote cat /f"), expected, "{context}");
+    }
+}
+
+/// The archive comes in a second request (`remote=upload-request`), and the secret through the session.
+fn debians_client_uploads_a_context_beside_its_secrets(bench: &Bench) {
+    let text =
+        format!("FROM {IMAGE}\nCOPY f /f\nRUN --mount=type=secret,id=word wc -c </run/secrets/word >>/f\n");
+    let (docker, archive) = (bench.debians(), archive(&Project::new(&text).with("f", "length ")));
+    let word = bench.nodes.path("word");
+    std::fs::write(&word, "seven77").expect("the secret");
+    let line = format!("build -t uploaded --secret id=word,src={} -", word.display());
+    let answer = docker.with_input(&line, &archive);
+    assert_eq!(answer.code, 0, "{answer:?}");
+    assert_eq!(docker.ok("run --rm uploaded cat /f"), "length 7");
+}
+
+fn a_request_without_a_session_gets_buildkits_messages(bench: &Bench) {
+    let (_served, docker) = (Served::start(bench), bench.gantry());
+    let ask = |query: &str, body: &[u8]| {
+        let path = format!("/v1.41/build?version=2&t=raw&{query}");
+        http::try_request(docker.socket(), "POST", &path, "application/x-tar", body)
+            .expect("a whole answer")
+            .body
+    };
+    // A download and this mount ask for secrets that only a session could have.
+    let text =
+        format!("FROM {IMAGE}\nCOPY f /f\nADD {WEB}/shop.tgz /\nRUN --mount=type=secret,id=none true\n");
+    let sent = archive(&Project::new(&text).with("f", "raw"));
+    for (body, expected) in [(ask("", &sent), "raw"), (ask(&format!("remote={WEB}/shop.tgz"), &[]), "top")] {
+        let lines: Vec<Value> = body.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
+        let aux = |id: &str| &lines.iter().find(|line| line["id"] == id).expect(&body)["aux"];
+        assert!(aux("moby.buildkit.trace").is_string(), "{body}");
+        let image = aux("moby.image.id")["ID"].as_str().expect("an id");
+        assert_eq!(docker.ok(&format!("run --rm {image} cat /f")), expected);
+    }
+    // This client writes all before it reads, and more than a socket holds.
+    let large = [sent, vec![0; 8 << 20]].concat();
+    let unknown = ask("outputs=%5B%7B%22Type%22:%22paper%22%7D%5D", &large);
+    assert!(unknown.contains(r#"output type \"paper\" does not exist"#), "{unknown}");
+    assert!(ask("networkmode=inner", &[]).contains("version 2 takes default, host and none"));
+    assert!(ask("buildid=upload-request:none", &[]).contains("no such build waits"));
+}
+
+fn archive(project: &Project) -> Vec<u8> {
+    let mut archive = tar::Builder::new(Vec::new());
+    archive.append_dir_all(".", project.path()).and_then(|()| archive.into_inner()).expect("an archive")
 }

@@ -14,7 +14,10 @@ const CASES: &[Case<Nodes>] = &[
     ("gold goes before containers without a class, and these before best-effort", priorities),
     ("limits hold between neighbours, are shown beside the use, and follow their class", limits),
     ("the scheduler reserves what is promised", reservations),
-    ("a disk's rate is limited, and processors are shared by weight", disk_and_processors),
+    (
+        "a disk's rate and operations are limited, also by a Compose file, and processors are shared by weight",
+        disk_and_processors,
+    ),
     ("what can't be kept is refused with its reason", refusals),
     ("tasks on several nodes have fixed addresses of the nodes' own network", fixed_addresses),
 ];
@@ -189,8 +192,26 @@ fn disk_and_processors(nodes: &Nodes) {
         begin.elapsed()
     };
     assert!(write(task(nodes, "slow", "slow", &mount)) > TIME);
+    nodes.cli(1).ok("class create rare --disk-iops 8");
+    let file = nodes.path("rare.yaml");
+    let text = format!(
+        "services:\n  db:\n    image: {}\n    volumes: ['{}:/store']\n    x-gantry: {{class: rare}}\n    \
+         deploy: {{placement: {{constraints: [node.hostname==node1]}}}}\n",
+        image(nodes),
+        folder.path().display()
+    );
+    std::fs::write(&file, text).expect("the Compose file");
+    nodes.cli(1).ok(&format!("up -p rare -f {}", file.display()));
+    assert!(write(Guest::of_service(nodes, "rare_db")) > TIME);
     let fast = [task(nodes, "fast", "", &mount), Guest::of_service(nodes, "fast")];
+    // A neighbour that writes without end gets no more than its class allows, so the disk is free for others.
+    let noise = "busybox dd if=/dev/zero of=/store/noise bs=64k count=100000 oflag=direct";
+    let _noisy = task(nodes, "noisy", "slow", &format!("{mount} {} {noise}", image(nodes)));
+    let size = || std::fs::metadata(folder.path().join("noise")).map_or(0, |file| file.len());
+    wait::until("the neighbour writes", SOON, || wait::that(size() > 0, ""));
+    let (begin, written) = (Instant::now(), size());
     assert!(fast.into_iter().any(|guest| write(guest) < TIME));
+    assert!(size() - written <= (begin.elapsed().as_secs() + 5) << 19, "{} bytes", size() - written);
 
     let busy = format!("{} busybox sha256sum /dev/zero", image(nodes));
     let pair =

@@ -10,6 +10,10 @@ use std::time::Duration;
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
     ("update_replaces_and_rollback_returns", update_replaces_and_rollback_returns),
+    (
+        "what_is_built_and_pushed_replaces_the_tasks_of_another_node",
+        what_is_built_and_pushed_replaces_the_tasks_of_another_node,
+    ),
     ("a_failing_update_pauses", a_failing_update_pauses),
     ("a_failing_update_rolls_back", a_failing_update_rolls_back),
     ("start_first_keeps_answering", start_first_keeps_answering),
@@ -67,6 +71,31 @@ fn update_replaces_and_rollback_returns(nodes: &Nodes) {
     assert!(refused.err.contains("port '8097' is already in use by service 'taker'"), "{}", refused.err);
     drop(taker);
     docker.ok("service rollback -d rolling");
+}
+
+fn what_is_built_and_pushed_replaces_the_tasks_of_another_node(nodes: &Nodes) {
+    let (name, folder) = (format!("{}/shop", nodes.registry()), tempfile::tempdir().expect("a folder"));
+    let publish = |version: u32| {
+        let text = format!(
+            "FROM {}\nRUN echo {version} >/version\nCMD VERSION=$(cat /version) exec /sample-server\n",
+            image(nodes)
+        );
+        std::fs::write(folder.path().join("Dockerfile"), text).expect("a Dockerfile");
+        nodes.cli(1).ok(&format!("build -t {name} --push {}", folder.path().display()));
+    };
+    let answers = |version: u32| {
+        wait::until(&format!("version {version} answers"), SOON, || {
+            let answer = nodes.try_from_outside("http://NODE2:8096/")?;
+            wait::that(answer.contains(&format!(" version={version} ")), answer)
+        });
+    };
+    publish(7);
+    let there = format!("--constraint node.hostname=={}", nodes.hostname(2));
+    let _shop = nodes.service("shop").image(&name).flags(&there).publish("8096:80").create();
+    answers(7);
+    publish(8);
+    nodes.docker(1).ok(&format!("service update -d --image {name} shop"));
+    answers(8);
 }
 
 fn a_failing_update_pauses(nodes: &Nodes) {

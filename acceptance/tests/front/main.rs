@@ -10,18 +10,21 @@ mod renewal;
 mod scale;
 mod websocket;
 
-use acceptance::cluster::{SOON, with_image};
+use acceptance::cluster::{SOON, image, values, with_image};
 use acceptance::docker::Answer;
 use acceptance::nodes::{Nodes, Setup};
 use acceptance::suite::{self, Case};
 use acceptance::traffic::{Ask, Traffic};
 use acceptance::{request, wait};
 use certificates::PEBBLE;
+use std::io::Write;
+use std::net::TcpStream;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 const CASES: &[Case<Nodes>] = &[
     ("every node answers for a host name, wherever the tasks are", every_node_answers),
+    ("a Compose file names a host, and a cookie keeps a client with one task", composed_and_sticky),
     ("labels for Traefik mean the same", traefik),
     ("what can't be done is said at once", complaints),
     ("no request by name is lost while a service is updated, scaled and drained", nothing_is_lost),
@@ -76,6 +79,38 @@ fn every_node_answers(nodes: &Nodes) {
     }
 }
 
+fn composed_and_sticky(nodes: &Nodes) {
+    let (file, keys) = (nodes.path("cart.yaml"), "x-gantry: {host: cart.example, sticky: seat}");
+    let text = format!("services:\n  web: {{image: '{}', deploy: {{replicas: 2}}, {keys}}}\n", image(nodes));
+    std::fs::write(&file, text).expect("the Compose file");
+    nodes.cli(1).ok(&format!("up -p cart -f {}", file.display()));
+    // Whole answers, with their heads.
+    let visits = |node: usize, count: usize, header: &str| -> String {
+        let request = format!("GET / HTTP/1.1\r\nHost: cart.example\r\n{header}Connection: close\r\n\r\n");
+        let visit = |_| {
+            let mut stream = TcpStream::connect((nodes.address(node), 80)).expect("a connection");
+            stream.set_read_timeout(Some(SOON)).expect("a time limit");
+            stream
+                .write_all(request.as_bytes())
+                .and_then(|()| std::io::read_to_string(stream))
+                .expect("an answer")
+        };
+        (0..count).map(visit).collect()
+    };
+    answers(nodes, "cart.example");
+    let first = visits(1, 1, "");
+    let seat = first.split("seat=").nth(1).and_then(|rest| rest.split([';', '\r']).next()).expect(&first);
+    for node in 1..=3 {
+        wait::until("without the cookie, both tasks answer", SOON, || {
+            let seen = visits(node, 10, "");
+            wait::that(values(&seen, "host").len() == 2, seen)
+        });
+        let kept = visits(node, 10, &format!("Cookie: seat={seat}\r\n"));
+        assert_eq!(values(&kept, "host"), values(&first, "host"), "node {node}");
+    }
+    nodes.cli(1).ok(&format!("compose -p cart -f {} down", file.display()));
+}
+
 fn traefik(nodes: &Nodes) {
     let rule = "Host(`api.example`) && PathPrefix(`/v1`)";
     let _api = nodes
@@ -99,7 +134,7 @@ fn traefik(nodes: &Nodes) {
 /// What a client is told about a service with this label.
 fn told(nodes: &Nodes, label: &str) -> Answer {
     let docker = nodes.docker(1);
-    let image = acceptance::cluster::image(nodes);
+    let image = image(nodes);
     let told = docker.try_run(["service", "create", "-d", "--name", "odd", "--label", label, &image]);
     let _removed = docker.try_run(["service", "rm", "odd"]);
     told

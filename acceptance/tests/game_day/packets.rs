@@ -2,7 +2,7 @@
 
 use crate::{Guest, during, fault, has, inject, noted, why_not};
 use acceptance::cluster::SOON;
-use acceptance::nodes::{Nodes, client_of};
+use acceptance::nodes::{IMAGE, Nodes, client_of};
 use acceptance::suite::Case;
 use acceptance::wait;
 use rustix::net::sockopt;
@@ -15,6 +15,7 @@ pub const CASES: &[Case<Nodes>] = &[
     ("packets are lost, doubled and reordered in the asked parts, in both families", parts),
     ("bandwidth is limited in the asked direction", bandwidth),
     ("a cut parts two groups on an overlay network, also tasks that come later", cut),
+    ("a cut parts the nodes that have two labels, and no others", zones),
     ("DNS is wrong, slow or silent for the named names", dns),
 ];
 
@@ -224,6 +225,31 @@ fn cut(nodes: &Nodes) {
     sees("db", &[true; 3]);
 }
 
+fn zones(nodes: &Nodes) {
+    // The leader stays out of it, so that no election comes between.
+    let mut numbers = [1, 2, 3];
+    numbers.sort_by_key(|node| {
+        nodes.docker(*node).ok("node inspect self -f {{.ManagerStatus.Leader}}") == "true"
+    });
+    let [a, b, other] = numbers;
+    for (node, zone) in [(a, "a"), (b, "b"), (other, "c")] {
+        nodes.docker(1).ok(&format!("node update --label-add zone={zone} {}", nodes.hostname(node)));
+    }
+    let probes = [1, 2, 3].map(|node| {
+        nodes.docker(node).ok(&format!("run -d --name probe --network host {IMAGE} sleep 600"));
+        Guest::find(nodes, node, "probe")
+    });
+    let reaches = |from: usize, to: usize| {
+        !Pings::FEW.send(&probes[from - 1], &probes[to - 1], nodes.address(to).into()).0.is_empty()
+    };
+    let hit =
+        inject(nodes, "zones", 1, "--target node.label=zone=a --peer node.label=zone=b --cut --max all");
+    assert_eq!(hit, [format!("node {}", nodes.hostname(a))]);
+    assert_eq!([reaches(a, b), reaches(a, other), reaches(b, other)], [false, true, true]);
+    fault(nodes, "stop zones");
+    wait::until("the zones reach each other", SOON, || wait::that(reaches(a, b), "not yet"));
+}
+
 fn dns(nodes: &Nodes) {
     let (neighbour, victim) = pair(nodes);
     let ask = |name: &str| {
@@ -249,7 +275,7 @@ fn dns(nodes: &Nodes) {
     assert!(answer.contains(&right) && time >= Duration::from_millis(700), "{answer} after {time:?}");
     has(&ask("neighbour").0, &[&right]);
 
-    nodes.docker(1).ok(&format!("run -d --name open --network host {} sleep 600", acceptance::nodes::IMAGE));
+    nodes.docker(1).ok(&format!("run -d --name open --network host {IMAGE} sleep 600"));
     fault(nodes, "create whole --target container=open --cut --for 1m");
     has(&noted(nodes, "whole", 1, why_not)[0], &["the whole node would be hit"]);
 }

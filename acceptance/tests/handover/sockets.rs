@@ -1,7 +1,7 @@
 //! Listening sockets that belong to a slot.
 
 use crate::{HOME, assert_nothing_is_left, await_update, begin_update, game, open, tasks, update};
-use acceptance::cluster::SOON;
+use acceptance::cluster::{SOON, image};
 use acceptance::nodes::{Nodes, client_of};
 use acceptance::service::Service;
 use acceptance::suite::Case;
@@ -16,6 +16,7 @@ pub const CASES: &[Case<Nodes>] = &[
     ),
     ("a program finds its sockets as under systemd, also behind an init and in the host's network", protocol),
     ("the sockets outlive the daemon, and a container that can't start leaves nothing", daemon_dies),
+    ("a Compose file names the sockets", composed),
 ];
 
 fn pid(nodes: &Nodes, service: &Service<'_>) -> i64 {
@@ -115,5 +116,21 @@ fn daemon_dies(nodes: &Nodes) {
     begin_update(nodes, 3, "--entrypoint /missing");
     wait::until("the new task fails", SOON, || wait::that(tasks(nodes).contains("/missing"), tasks(nodes)));
     // The service is still there, but the managers may give its task's address to others.
+    assert_nothing_is_left(nodes);
+}
+
+/// The game does not start without its sockets, and answers datagrams only if it has a second one.
+fn composed(nodes: &Nodes) {
+    let file = nodes.path("game.yaml");
+    let text = format!(
+        "name: app\nservices:\n  game:\n    image: {}\n    command: /sample-server game\n    \
+         ports: ['8080:80', '8080:7777/udp']\n    x-gantry: {{sockets: [80, game=7777/udp]}}\n",
+        image(nodes)
+    );
+    std::fs::write(&file, text).expect("the Compose file");
+    nodes.cli(1).ok(&format!("up -f {}", file.display()));
+    wait::until("the game answers", SOON, at(nodes, 1, 8080));
+    wait::until("it answers datagrams", SOON, || request::udp(&format!("{}:8080", nodes.address(1)), "ping"));
+    nodes.cli(1).ok(&format!("compose -f {} down", file.display()));
     assert_nothing_is_left(nodes);
 }

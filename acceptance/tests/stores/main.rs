@@ -1,15 +1,18 @@
 //! The commands of docs/stores.md on three nodes and Debian's etcd, while a service answers requests.
 
 use acceptance::cluster::{SOON, up_with_image};
+use acceptance::docker::answer;
 use acceptance::etcd::{Etcd, MEMBERS};
 use acceptance::nodes::Nodes;
+use acceptance::object_store::{ObjectStore, Way};
 use acceptance::{suite, wait};
-use std::process::ExitCode;
+use std::process::{ExitCode, Stdio};
 
 fn main() -> ExitCode {
     let cases: &[suite::Case<Nodes>] = &[
         ("to_etcd_and_back_and_no_container_notices", to_etcd_and_back_and_no_container_notices),
         ("a_backup_brings_a_removed_service_back", a_backup_brings_a_removed_service_back),
+        ("s3_holds_the_backup_of_a_swarm", s3_holds_the_backup_of_a_swarm),
         ("a_repair_says_what_may_be_lost_and_asks", a_repair_says_what_may_be_lost_and_asks),
         ("a_swarm_begins_on_etcd_and_outlives_its_manager", a_swarm_begins_on_etcd_and_outlives_its_manager),
     ];
@@ -83,6 +86,26 @@ fn a_backup_brings_a_removed_service_back(nodes: &Nodes) {
     assert!(restored.out.contains("The swarm is restored"), "{restored:?}");
     await_three_managers(nodes, 3);
     wait::until("the service answers again", SOON, || nodes.try_from_outside("http://NODE1:8080/"));
+}
+
+fn s3_holds_the_backup_of_a_swarm(nodes: &Nodes) {
+    let store = ObjectStore::start(nodes, env!("CARGO_TARGET_TMPDIR"), Way::Plain);
+    // Only the first node reaches the store.
+    let run = |line: &str| {
+        let mut command = nodes.cli(1).command(line.split(' '));
+        store.tell(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
+        answer(wait::finish(&mut nodes.spawn_on(1, command)).expect("wait for gantry"))
+    };
+    nodes.docker(1).with_input("config create saved -", b"x");
+    let saved = run("swarm backup s3://tests/swarm/monday");
+    assert_eq!(saved.code, 0, "{saved:?}");
+    nodes.docker(1).ok("config rm saved");
+    let missing = run("swarm restore --force s3://tests/swarm/sunday");
+    assert!(missing.code != 0 && missing.err.contains("there is no backup"), "{missing:?}");
+    let restored = run("swarm restore --force s3://tests/swarm/monday");
+    assert_eq!(restored.code, 0, "{restored:?}");
+    await_three_managers(nodes, 1);
+    assert_eq!(nodes.docker(1).ok("config ls --format {{.Name}}"), "saved");
 }
 
 fn a_repair_says_what_may_be_lost_and_asks(nodes: &Nodes) {
