@@ -203,8 +203,10 @@ fn killed_router(nodes: &Nodes) {
         nodes.service("web").replicas(2).flags("--label gantry.http.host=web.example").flags(&place).create();
     answers(nodes, "web.example");
     let others = Traffic::start(asks(nodes, &[1, 3], "web.example", ""), failed);
-    let before = routers(nodes, 2);
-    assert_eq!(before.len(), 1, "{before:?}");
+    let before = wait::until("the router of an earlier case has ended", Duration::from_secs(10), || {
+        let all = routers(nodes, 2);
+        wait::that(all.len() == 1, format!("{all:?}")).map(|()| all)
+    });
     let address = format!("{}:80", nodes.address(2));
     let one: Ask = Box::new(move || request::get_at(&address, "web.example", ""));
     // A request whose answer was on its way is lost with the router. No other is.
