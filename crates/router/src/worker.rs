@@ -284,7 +284,11 @@ async fn work(
             }
             // Containers that are about to end must not hold connections on which requests could come.
             _ = changes.changed() => worker.pool.tidy(&worker.shared.table()),
-            _ = tidy.tick() => worker.pool.tidy(&worker.shared.table()),
+            // Two routers that leave would keep each other alive by the connections that wait.
+            _ = tidy.tick() => match worker.shared.leaving.is_cancelled() {
+                true => worker.pool.tidy(&Table::default()),
+                false => worker.pool.tidy(&worker.shared.table()),
+            },
         }
     }
 }
