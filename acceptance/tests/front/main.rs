@@ -203,10 +203,9 @@ fn killed_router(nodes: &Nodes) {
         nodes.service("web").replicas(2).flags("--label gantry.http.host=web.example").flags(&place).create();
     answers(nodes, "web.example");
     let others = Traffic::start(asks(nodes, &[1, 3], "web.example", ""), failed);
-    let before = wait::until("the router of an earlier case has ended", Duration::from_secs(10), || {
-        let all = routers(nodes, 2);
-        wait::that(all.len() == 1, format!("{all:?}")).map(|()| all)
-    });
+    // The router of an earlier case may still wait for its last connections.
+    let before = routers(nodes, 2);
+    assert!(!before.is_empty());
     let address = format!("{}:80", nodes.address(2));
     let one: Ask = Box::new(move || request::get_at(&address, "web.example", ""));
     // A request whose answer was on its way is lost with the router. No other is.
@@ -219,11 +218,11 @@ fn killed_router(nodes: &Nodes) {
     let killed = Instant::now();
     for pid in &before {
         let pid = rustix::process::Pid::from_raw(*pid).expect("a process");
-        rustix::process::kill_process(pid, rustix::process::Signal::KILL).expect("it is killed");
+        let _has_ended = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
     }
     wait::until("there is another router", Duration::from_secs(5), || {
         let now = routers(nodes, 2);
-        wait::that(now.len() == 1 && now != before, format!("{now:?}"))
+        wait::that(now.len() == 1 && !before.contains(&now[0]), format!("{now:?}"))
     });
     wait::until("it answers", Duration::from_secs(5), || ask(nodes, 2, "web.example", "").map(drop));
     println!("  it answered again after {} ms", killed.elapsed().as_millis());
