@@ -260,6 +260,7 @@ impl Follower {
         let Self { manager, node, session, sender, end, news, .. } = &self;
         let mut settled = manager.hub.settled();
         let mut told = Told::default();
+        let mut for_others = Some(sender.clone());
         loop {
             // One session at a time, and others run in between. Otherwise a change for all nodes would put seconds of work
             // before the next heartbeat and the next message of the store. News that come meanwhile are sent together.
@@ -275,6 +276,9 @@ impl Follower {
                 };
                 if !delivered {
                     break;
+                }
+                if let Some(sender) = for_others.take() {
+                    manager.hub.greeted(node, session, sender);
                 }
             }
             tokio::select! {
@@ -344,8 +348,7 @@ impl Dispatcher for DispatcherService {
         let end = self.manager.stopped().child_token();
         // The first message must not be older than what was just confirmed.
         self.manager.announce(false);
-        let news =
-            self.manager.hub.open(subject.node_id.clone(), session.clone(), sender.clone(), end.clone());
+        let news = self.manager.hub.open(subject.node_id.clone(), session.clone(), end.clone());
         tracing::debug!(node = %subject.node_id, "an agent opened a session");
         let (manager, takes_changes) = (self.manager.clone(), request.get_ref().takes_changes);
         let follower = Follower { manager, node: subject.node_id, session, takes_changes, sender, end, news };

@@ -52,7 +52,8 @@ struct Inner {
 
 struct Session {
     id: String,
-    sender: SessionSender,
+    /// `None` until the first message is on its way. That one names the session, so no other may overtake it.
+    sender: Option<SessionSender>,
     end: CancellationToken,
     /// Nodes from which this one hears nothing, according to its last heartbeat.
     silent: BTreeSet<NodeId>,
@@ -117,24 +118,24 @@ impl Hub {
     }
 
     /// Adds a session. An older session of the same node ends. Returns what says that there may be news for the node.
-    pub fn open(
-        &self,
-        node: NodeId,
-        id: String,
-        sender: SessionSender,
-        end: CancellationToken,
-    ) -> Arc<Notify> {
+    pub fn open(&self, node: NodeId, id: String, end: CancellationToken) -> Arc<Notify> {
         let (news, silent, progress) = (Arc::<Notify>::default(), BTreeSet::new(), Progress::default());
+        let session = Session { id, sender: None, end, silent, progress, news: Arc::clone(&news) };
+        self.expect(&node);
         let mut inner = self.lock();
         inner.end(&node);
-        inner.heard.insert(node.clone(), Instant::now());
-        inner
-            .sessions
-            .insert(node.clone(), Session { id, sender, end, silent, progress, news: Arc::clone(&news) });
+        inner.sessions.insert(node.clone(), session);
         inner.advance(&node, |progress| progress.told = Some(0));
         self.publish(&inner);
-        self.opened.notify_waiters();
         news
+    }
+
+    /// A session has sent its first message. From now on others may send into it.
+    pub fn greeted(&self, node: &NodeId, id: &str, sender: SessionSender) {
+        if let Some(session) = self.lock().sessions.get_mut(node).filter(|session| session.id == id) {
+            session.sender = Some(sender);
+            self.opened.notify_waiters();
+        }
     }
 
     /// Records that a node is about to open a session. Until then it must not count as silent.
@@ -142,7 +143,7 @@ impl Hub {
         self.lock().heard.insert(node.clone(), Instant::now());
     }
 
-    /// Waits until a node has a session.
+    /// Waits until a node has a session that takes messages.
     pub async fn until_open(&self, node: &NodeId) {
         loop {
             let opened = self.opened.notified();
@@ -334,7 +335,7 @@ impl Hub {
 
     /// Sends messages to a node.
     pub fn sender(&self, node: &NodeId) -> Option<SessionSender> {
-        self.lock().sessions.get(node).map(|session| session.sender.clone())
+        self.lock().sessions.get(node).and_then(|session| session.sender.clone())
     }
 
     /// Registers a reader for a node's logs under this name.
@@ -365,7 +366,7 @@ mod tests {
     fn a_node_keeps_its_grace_when_its_session_ends() {
         let (hub, node) = (Hub::default(), NodeId::parse("n1").unwrap());
         assert_eq!(hub.last_heard(&node), None);
-        hub.open(node.clone(), "s1".into(), mpsc::channel(1).0, CancellationToken::new());
+        hub.open(node.clone(), "s1".into(), CancellationToken::new());
         let opened = hub.last_heard(&node).expect("opening a session is a sign of life");
         assert!(hub.heard(&node, "s1") && !hub.heard(&node, "s2"));
         hub.close(&node, "s1");
@@ -376,11 +377,23 @@ mod tests {
     }
 
     #[test]
+    fn nothing_overtakes_the_first_message_of_a_session() {
+        let (hub, node) = (Hub::default(), NodeId::parse("n1").unwrap());
+        hub.open(node.clone(), "s1".into(), CancellationToken::new());
+        assert!(hub.sender(&node).is_none());
+        hub.greeted(&node, "s1", mpsc::channel(1).0);
+        assert!(hub.sender(&node).is_some());
+        hub.open(node.clone(), "s2".into(), CancellationToken::new());
+        hub.greeted(&node, "s1", mpsc::channel(1).0);
+        assert!(hub.sender(&node).is_none(), "that was the session before");
+    }
+
+    #[test]
     fn what_all_nodes_have_done_is_known_though_orders_go_on() {
         let hub = Hub::default();
         let node = |name: &str| NodeId::parse(name).unwrap();
         for name in ["n1", "n2"] {
-            hub.open(node(name), "s".into(), mpsc::channel(1).0, CancellationToken::new());
+            hub.open(node(name), "s".into(), CancellationToken::new());
         }
         let settled = hub.settled();
         let only = |name| Concerned::Nodes(BTreeSet::from([node(name)]));
