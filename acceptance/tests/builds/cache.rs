@@ -17,11 +17,20 @@ pub const CASES: &[Case<Bench>] = &[
     ("a_prune_takes_the_files_from_the_disk", a_prune_takes_the_files_from_the_disk),
     ("caches_outside_the_node_save_the_steps_of_others", caches_outside_the_node_save_the_steps_of_others),
     ("equal_inputs_give_equal_images", equal_inputs_give_equal_images),
+    ("a_prune_leaves_what_is_within_its_limits", a_prune_leaves_what_is_within_its_limits),
+    ("a_prune_makes_as_much_room_as_is_asked_for", a_prune_makes_as_much_room_as_is_asked_for),
 ];
 
 /// How often each step was cached, by its title.
 fn cached(told: &str) -> usize {
     told.lines().filter(|line| line.ends_with(" CACHED")).count()
+}
+
+/// Whether `/system/df` lists a step with this word.
+fn is_kept(docker: &Docker, word: &str) -> bool {
+    let usage = docker.get("system/df").expect("the use of the disk");
+    let mut records = usage["BuildCache"].as_array().into_iter().flatten();
+    records.any(|record| record["Description"].as_str().is_some_and(|text| text.contains(word)))
 }
 
 fn only_what_has_changed_runs_again(bench: &Bench) {
@@ -66,7 +75,9 @@ fn the_cache_can_be_seen_and_removed(bench: &Bench) {
     let listed = docker.ok("buildx du --verbose");
     assert!(listed.contains("seen-and-removed"), "{listed}");
     assert!(docker.ok("system df").contains("Build Cache"));
+    assert!(is_kept(&docker, "seen-and-removed"));
     docker.ok("builder prune --all --force");
+    assert!(!is_kept(&docker, "seen-and-removed"));
     let listed = docker.ok("buildx du --verbose");
     assert!(!listed.contains("seen-and-removed"), "{listed}");
     assert_eq!(cached(&project.build(&docker, "")), 1);
@@ -155,4 +166,26 @@ fn equal_inputs_give_equal_images(bench: &Bench) {
         let (first, second) = twice(&made, "-o type=image,rewrite-timestamp=true");
         assert_eq!(first, second);
     }
+}
+
+/// Whether a new step, alone in the cache, outlives a prune with these flags.
+fn outlives(docker: &Docker, flags: &str) -> bool {
+    docker.ok("buildx prune --all --force");
+    Project::new(&format!("FROM {IMAGE}\nRUN echo young-and-small >/f\n")).build(docker, "-o type=cacheonly");
+    assert!(is_kept(docker, "young-and-small"));
+    docker.ok(&format!("buildx prune --force {flags}"));
+    is_kept(docker, "young-and-small")
+}
+
+fn a_prune_leaves_what_is_within_its_limits(bench: &Bench) {
+    let docker = bench.docker();
+    assert!(outlives(&docker, "--filter until=1h"));
+    assert!(outlives(&docker, "--max-used-space 1g"));
+    assert!(!outlives(&docker, "--max-used-space 1"));
+}
+
+fn a_prune_makes_as_much_room_as_is_asked_for(bench: &Bench) {
+    let docker = bench.docker();
+    assert!(outlives(&docker, "--min-free-space 1mb"));
+    assert!(!outlives(&docker, "--min-free-space 1000tb"), "no disk has that much");
 }

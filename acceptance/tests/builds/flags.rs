@@ -3,10 +3,11 @@
 use crate::Bench;
 use crate::project::Project;
 use acceptance::nodes::IMAGE;
+use acceptance::programs::Programs;
 use acceptance::suite::Case;
 use acceptance::wait;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 /// The cases.
@@ -19,7 +20,7 @@ pub const CASES: &[Case<Bench>] = &[
     ("steps_run_below_the_given_cgroup", steps_run_below_the_given_cgroup),
     ("questions_are_answered_without_a_build", questions_are_answered_without_a_build),
     ("a_result_goes_to_several_places_or_none", a_result_goes_to_several_places_or_none),
-    ("a_step_reaches_the_clients_agent", a_step_reaches_the_clients_agent),
+    ("a_step_has_the_nodes_network_if_it_is_allowed", a_step_has_the_nodes_network_if_it_is_allowed),
     ("a_foreign_step_says_what_to_install", a_foreign_step_says_what_to_install),
     ("buildx_shows_the_builder_and_its_history", buildx_shows_the_builder_and_its_history),
 ];
@@ -112,17 +113,27 @@ fn a_result_goes_to_several_places_or_none(bench: &Bench) {
     docker.ok("rmi several");
 }
 
-fn a_step_reaches_the_clients_agent(bench: &Bench) {
-    let socket = bench.nodes.path("agent.sock");
-    let mut agent = Command::new("ssh-agent");
-    let mut agent = agent.arg("-Da").arg(&socket).stdout(Stdio::null()).spawn().expect("ssh-agent");
-    wait::until("the agent listens", Duration::from_secs(10), || wait::that(socket.exists(), "no socket"));
-    let project =
-        Project::new(&format!("FROM {IMAGE}\nRUN --mount=type=ssh,required=true test -S $SSH_AUTH_SOCK\n"));
-    let with = project.try_build(&bench.docker(), &format!("--no-cache --ssh default={}", socket.display()));
-    agent.kill().and_then(|()| agent.wait()).expect("the end of the agent");
-    assert_eq!(with.code, 0, "{}", with.err);
-    assert_ne!(project.try_build(&bench.docker(), "--no-cache").code, 0);
+fn a_step_has_the_nodes_network_if_it_is_allowed(bench: &Bench) {
+    const ADDRESS: &str = "127.0.0.1:8420";
+    let files = Project::new("").with("f", "from the node");
+    let mut web = Command::new(acceptance::image::busybox());
+    web.args(["httpd", "-f", "-p", ADDRESS, "-h"]).arg(files.path());
+    let _web = Programs(vec![bench.nodes.spawn_on(1, web)]);
+    let connect = || bench.nodes.connect_on(1, ADDRESS).map_err(|error| error.to_string());
+    wait::until("the server listens", Duration::from_secs(10), connect);
+    let [usual, asking] = ["", "--network=host"]
+        .map(|flag| Project::new(&format!("FROM {IMAGE}\nRUN {flag} wget -qO /f http://{ADDRESS}/f\n")));
+    for docker in [bench.docker(), bench.gantry()] {
+        for (project, why) in [(&usual, "Connection refused"), (&asking, "network.host")] {
+            let refused = project.try_build(&docker, "--no-cache");
+            assert!(refused.code != 0 && refused.err.contains(why), "{why}: {}", refused.err);
+        }
+        for (project, flag) in [(&usual, "--network host"), (&asking, "--allow network.host")] {
+            project.build(&docker, &format!("-t near --no-cache {flag}"));
+            assert_eq!(docker.ok("run --rm near cat /f"), "from the node", "{flag}");
+            docker.ok("rmi near");
+        }
+    }
 }
 
 /// No emulator exists for this platform.

@@ -34,21 +34,13 @@ fn stages_give_files_to_each_other(bench: &Bench) {
 
 fn all_clients_build_the_same_image(bench: &Bench) {
     let project = Project::new(&format!("FROM {IMAGE}\nCOPY a /a\nRUN cat /a >/b\nENV A=1\n")).with("a", "a");
-    let (stock, old, own) = (bench.docker(), bench.nodes.docker(1), bench.gantry());
+    let stock = bench.docker();
     project.build(&stock, "-t same:stock");
-    project.build(&own, "-t same:own");
-    let path = project.path().display().to_string();
-    for (kind, version) in [("0", "same:classic"), ("1", "same:session")] {
-        let mut command = old.command(["build", "-t", version, &path]);
-        let output = acceptance::wait::output(command.env("DOCKER_BUILDKIT", kind));
-        let answer = acceptance::docker::answer(output.unwrap_or_else(|e| panic!("start docker: {e}")));
-        // A client of a new Docker without its plug-in knows only the classic way.
-        let lacks_plugin = answer.err.contains("buildx component is missing");
-        assert!(answer.code == 0 || lacks_plugin, "{version}: {}{}", answer.out, answer.err);
-        if lacks_plugin {
-            stock.ok(&format!("tag same:stock {version}"));
-        }
-    }
+    project.build(&bench.gantry(), "-t same:own");
+    project.build(&bench.debians(), "-t same:session");
+    let classic = bench.debians().with("DOCKER_BUILDKIT", "0");
+    let told = classic.ok(&format!("build -t same:classic {}", project.path().display()));
+    assert!(told.contains("Successfully tagged same:classic"), "{told}");
     let id = |name: &str| stock.ok(&format!("inspect --format {{{{.Id}}}} {name}"));
     for name in ["same:own", "same:classic", "same:session"] {
         assert_eq!(id(name), id("same:stock"), "{name}");

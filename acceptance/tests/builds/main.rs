@@ -1,10 +1,14 @@
 //! Images from Dockerfiles, built by the clients that people have: docker with buildx and compose, docker without them, and
 //! `gantry build`.
 
+mod agents;
 mod cache;
 mod faults;
 mod flags;
+mod foreign;
 mod language;
+mod logins;
+mod machines;
 mod outputs;
 mod project;
 mod projects;
@@ -40,9 +44,14 @@ impl Bench {
 
     /// Docker's client with buildx and compose.
     pub fn docker(&self) -> Docker {
+        self.docker_of(&self.nodes, 1)
+    }
+
+    /// The same client for a node that a case has started itself.
+    pub fn docker_of(&self, nodes: &Nodes, number: usize) -> Docker {
         // Each case begins without a configuration.
-        stock::configure(&self.nodes.path("config.json"), &self.stock);
-        self.nodes.docker(1).by(self.stock.join("docker"))
+        stock::configure(&nodes.path("config.json"), &self.stock);
+        nodes.docker(number).by(self.stock.join("docker"))
     }
 
     /// Debian 12's client 20.10, which orders its builds by `POST /build?version=2`.
@@ -60,9 +69,13 @@ fn main() -> ExitCode {
     let cases = [
         language::CASES,
         cache::CASES,
+        machines::CASES,
         sessions::CASES,
+        agents::CASES,
+        logins::CASES,
         outputs::CASES,
         flags::CASES,
+        foreign::CASES,
         remote::CASES,
         faults::CASES,
         projects::CASES,

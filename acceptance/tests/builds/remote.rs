@@ -1,10 +1,11 @@
-//! Contexts that are no folder of the client.
+//! Contexts that are no folder on the daemon's machine.
 
 use crate::Bench;
 use crate::project::Project;
-use acceptance::nodes::IMAGE;
+use acceptance::docker::{Answer, answer};
+use acceptance::nodes::{IMAGE, Nodes, Setup};
 use acceptance::suite::Case;
-use acceptance::{http, wait};
+use acceptance::{certificates, http, wait};
 use serde_json::Value;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -22,6 +23,9 @@ pub const CASES: &[Case<Bench>] = &[
         "a_request_without_a_session_gets_buildkits_messages",
         a_request_without_a_session_gets_buildkits_messages,
     ),
+    ("gantry_has_all_its_flags_over_tls", gantry_has_all_its_flags_over_tls),
+    ("gantry_has_all_its_flags_with_an_archive_as_input", gantry_has_all_its_flags_with_an_archive_as_input),
+    ("gantry_has_all_its_flags_with_a_url", gantry_has_all_its_flags_with_a_url),
 ];
 
 const GIT: &str = "git://127.0.0.1:9419/shop.git";
@@ -46,7 +50,9 @@ impl Served {
             files.with("shop/Dockerfile", &copies).with("shop/f", "top").with("shop/docker-bake.json", bake);
         let files = files.with("shop/deep/Dockerfile", &copies).with("shop/deep/f", "deep");
         let files = files.with("shop/Both", &format!("FROM {IMAGE}\nCOPY --from=more f /f\n"));
-        let script = "cd shop && tar czf ../shop.tgz . && git init -qb main && git add . && \
+        let files = files.with("shop/needy/Dockerfile", &needy()).with("shop/needy/f", "own ");
+        let script = "cd shop && tar czf ../shop.tgz . && tar czf ../needy.tgz -C needy . && \
+                      git init -qb main && git add . && \
                       git -c user.name=a -c user.email=a@example.org commit -qm first && git clone -q --bare . ../shop.git";
         let made = wait::output(Command::new("sh").args(["-c", script]).current_dir(files.path()));
         assert!(made.as_ref().is_ok_and(|made| made.status.success()), "{made:?}");
@@ -165,7 +171,69 @@ fn a_request_without_a_session_gets_buildkits_messages(bench: &Bench) {
     assert!(ask("buildid=upload-request:none", &[]).contains("no such build waits"));
 }
 
-fn archive(project: &Project) -> Vec<u8> {
+/// A Dockerfile that needs its context, the context `more` and the secret `word`. A check does not like its `as`.
+fn needy() -> String {
+    format!(
+        "FROM {IMAGE} as needy\nCOPY f /own\nCOPY --from=more f /more\n\
+         RUN --mount=type=secret,id=word,required=true cat /own /more >/f; wc -c </run/secrets/word >>/f\n"
+    )
+}
+
+/// Checks and builds [`needy`]. `build` runs `gantry build` for it with the given flags.
+fn has_all_its_flags(nodes: &Nodes, build: impl Fn(&str) -> Answer) {
+    let (docker, more, secrets) = (nodes.cli(1), Project::new("").with("f", "more "), Project::new(""));
+    let secrets = secrets.with("word", "seven77");
+    let flags = format!(
+        "-t needy --no-cache --build-context more={} --secret id=word,src={}/word",
+        more.path().display(),
+        secrets.path().display()
+    );
+    let checked = build(&format!("--check {flags}"));
+    assert!(checked.code == 1 && checked.out.contains("FromAsCasing"), "{checked:?}");
+    assert_eq!(docker.ok("images -q needy"), "", "a check builds nothing");
+    let built = build(&flags);
+    assert_eq!(built.code, 0, "{built:?}");
+    assert_eq!(docker.ok("run --rm needy cat /f"), "own more 7");
+    docker.ok("rmi needy");
+}
+
+fn gantry_has_all_its_flags_over_tls(_: &Bench) {
+    let keys = tempfile::tempdir().expect("a folder");
+    certificates::write(keys.path(), &["server", "admin"]).expect("certificates");
+    let tls = |name: &str| {
+        let keys = keys.path().display();
+        format!(
+            "--host=tcp://127.0.0.1:2376 --tlsverify --tlscacert={keys}/ca.crt \
+             --tlscert={keys}/{name}.crt --tlskey={keys}/{name}.key"
+        )
+    };
+    let nodes = Setup::new("btls", 1).flags(&tls("server").split(' ').collect::<Vec<_>>()).up();
+    nodes.import_sample(1);
+    let project = Project::new(&needy()).with("f", "own ");
+    has_all_its_flags(&nodes, |flags| {
+        let line = format!("{} build {flags} {}", tls("admin"), project.path().display());
+        let mut client = nodes.cli(1).command(line.split(' '));
+        client.env_remove("DOCKER_HOST").stdout(Stdio::piped()).stderr(Stdio::piped());
+        answer(wait::finish(&mut nodes.spawn_on(1, client)).expect("gantry"))
+    });
+}
+
+fn gantry_has_all_its_flags_with_an_archive_as_input(bench: &Bench) {
+    let archive = archive(&Project::new(&needy()).with("f", "own "));
+    has_all_its_flags(&bench.nodes, |flags| bench.gantry().with_input(&format!("build {flags} -"), &archive));
+}
+
+fn gantry_has_all_its_flags_with_a_url(bench: &Bench) {
+    let _served = Served::start(bench);
+    for url in [format!("{GIT}#main:needy"), format!("{WEB}/needy.tgz")] {
+        has_all_its_flags(&bench.nodes, |flags| {
+            bench.gantry().try_run(format!("build {flags} {url}").split(' '))
+        });
+    }
+}
+
+/// The files of a project as an archive.
+pub fn archive(project: &Project) -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());
     archive.append_dir_all(".", project.path()).and_then(|()| archive.into_inner()).expect("an archive")
 }

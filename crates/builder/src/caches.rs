@@ -196,3 +196,58 @@ fn make(
     fs::set_permissions(&half, mode).map_err(io("change mode of", &half))?;
     fs::rename(&half, content).map_err(io("rename to", content))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::MetadataExt;
+    use std::time::Duration;
+
+    /// Takes the cache `id` for the user who runs the test.
+    async fn take(caches: Arc<Caches>, sharing: Sharing) -> Guard {
+        let own = caches.folder.metadata().unwrap();
+        let access = Access { uid: Some(own.uid()), gid: Some(own.gid()), mode: None };
+        let taken = tokio::time::timeout(Duration::from_secs(10), caches.take("id", sharing, &access, None));
+        taken.await.expect("the cache becomes free").unwrap()
+    }
+
+    fn caches() -> (tempfile::TempDir, Arc<Caches>) {
+        let folder = tempfile::tempdir().unwrap();
+        let caches = Caches::open(folder.path().to_owned()).unwrap();
+        (folder, Arc::new(caches))
+    }
+
+    #[tokio::test]
+    async fn users_of_a_shared_cache_have_one_folder_at_once() {
+        let (_folder, caches) = caches();
+        let first = take(Arc::clone(&caches), Sharing::Shared).await;
+        assert_eq!(take(caches, Sharing::Shared).await.content(), first.content());
+    }
+
+    #[tokio::test]
+    async fn the_second_user_of_a_locked_cache_waits_for_the_first() {
+        use Sharing::{Locked, Shared};
+        for (one, other) in [(Locked, Locked), (Locked, Shared), (Shared, Locked)] {
+            let (_folder, caches) = caches();
+            let first = take(Arc::clone(&caches), one).await;
+            fs::write(first.content().join("f"), "").unwrap();
+            let second = tokio::spawn(take(Arc::clone(&caches), other));
+            // The test has one thread, so the second user now goes as far as it can.
+            tokio::task::yield_now().await;
+            assert!(!second.is_finished(), "{other:?} beside {one:?}");
+            drop(first);
+            assert!(second.await.unwrap().content().join("f").exists(), "{other:?} after {one:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_second_user_of_a_private_cache_gets_another_folder() {
+        let (_folder, caches) = caches();
+        let first = take(Arc::clone(&caches), Sharing::Private).await;
+        fs::write(first.content().join("f"), "").unwrap();
+        let second = take(Arc::clone(&caches), Sharing::Private).await;
+        assert_eq!(fs::read_dir(second.content()).unwrap().count(), 0);
+        drop(first);
+        assert!(take(caches, Sharing::Private).await.content().join("f").exists());
+    }
+}

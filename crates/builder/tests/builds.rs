@@ -39,7 +39,26 @@ fn a_first_image_has_what_its_steps_made() {
 }
 
 #[test]
-fn stages_run_side_by_side_and_later_ones_need_only_their_files() {
+fn stages_run_side_by_side() {
+    on_lab(|lab| async move {
+        // The stage that begins first can end only if the other begins meanwhile.
+        let stage = |own: &str, other: &str| {
+            format!(
+                "FROM BASE AS {own}\nRUN --mount=type=cache,target=/met touch /met/{own}; n=0; \
+                 until [ -e /met/{other} ]; do [ $((n += 1)) -le 400 ] || exit 1; sleep 0.05; done; \
+                 echo {other} >/seen\n"
+            )
+        };
+        let last = "FROM BASE\nCOPY --from=one /seen /1\nCOPY --from=two /seen /2\n";
+        let dockerfile = stage("one", "two") + &stage("two", "one") + last;
+        let both = lab.build(&lab.client("side"), &dockerfile).await;
+        assert_eq!(lab.read(both.built(), "/1").as_deref(), Some("two\n"));
+        assert_eq!(lab.read(both.built(), "/2").as_deref(), Some("one\n"));
+    });
+}
+
+#[test]
+fn later_stages_need_only_the_files_of_earlier_ones() {
     on_lab(|lab| async move {
         let client = lab.client("stages");
         let dockerfile = |nonce: &str| {

@@ -348,6 +348,22 @@ fn an_archive_is_unpacked_and_merges() {
 }
 
 #[test]
+fn an_archive_does_not_leave_the_image_through_its_links() {
+    let mut image = Image::of(&["d/\nd/l -> ../../outside"]).context("l/\nl/f =1");
+    // Here the link leads if the host follows it from a layer.
+    let outside = image.folder.path().join("outside");
+    fs::create_dir(&outside).unwrap();
+    // Without an entry for `l`, nothing replaces the link.
+    let mut tar = std::process::Command::new("tar");
+    tar.args(["-cf", "t.tar", "l/f"]).current_dir(image.file(""));
+    assert!(tar.status().unwrap().success());
+    image.build("ADD t.tar /d/").unwrap();
+    assert_eq!(read(&outside), "");
+    // As with Docker, the target is the root for links while an archive is unpacked.
+    assert_eq!(image.files(), lines(&["d/", "d/l -> ../../outside", "d/outside/", "d/outside/f =1"]));
+}
+
+#[test]
 fn a_digest_changes_with_what_is_copied_and_nothing_else() {
     let of = |files: &str, instruction: &str| {
         let image = Image::of(&[]).context(files);

@@ -172,6 +172,28 @@ fn a_repository_is_added_at_the_commit_that_is_meant() {
 }
 
 #[test]
+fn what_has_the_given_checksum_is_added() {
+    on_lab(|lab| async move {
+        // As `echo hello | sha256sum` prints it.
+        const SUM: &str = "5891b5b522d5df086d0ff0b110fbd9d21bb4fc7163af34d08286a2e846f6be03";
+        let server = Server::start(&lab);
+        let (commits, address) = (repository(&server), &server.address);
+        fs::write(server.folder.join("hello.txt"), "hello\n").unwrap();
+        // The tag is an object of its own, and the sum is that of its commit. The start of a commit is enough.
+        let dockerfile = format!(
+            "FROM BASE\nADD --checksum=sha256:{SUM} {address}/hello.txt /file\n\
+             ADD --checksum={} {address}/repo.git#v1 /old/\nADD --checksum={} {address}/repo.git /new/\n",
+            commits[0],
+            &commits[1][..7]
+        );
+        let added = lab.build(&lab.client("sums"), &dockerfile).await;
+        for (path, content) in [("/file", "hello\n"), ("/old/a", "1"), ("/new/a", "2")] {
+            assert_eq!(lab.read(added.built(), path).as_deref(), Some(content), "{path}");
+        }
+    });
+}
+
+#[test]
 fn a_context_may_be_a_repository_an_archive_or_a_dockerfile() {
     on_lab(|lab| async move {
         let server = Server::start(&lab);
