@@ -1,7 +1,8 @@
 //! A layer is unpacked in one pass. One thread reads, hashes, stores and decompresses; another hashes and
 //! extracts the tar.
 //!
-//! Gzip is the slowest part and has the first thread nearly to itself. The channel between the two is bounded
+//! Gzip is the slowest part and has the first thread nearly to itself. Without it, that thread hashes the tar.
+//! The channel between the two is bounded
 //! and its buffers are reused, so a few megabytes of memory are enough for a layer of any size.
 
 use std::fs::File;
@@ -127,7 +128,7 @@ pub fn store_layer(
     let replayed = ingest.length();
     let mut hasher = Sha256::new();
     let tee = Tee { source, ingest: Some(ingest), replayed, count: 0 };
-    let expanded = expand(tee, limits, |piece| {
+    let expanded = expand(Decoder::new(tee).map_err(LayerError::Read)?, limits, |piece| {
         hasher.update(&piece);
         Ok(piece)
     });
@@ -159,18 +160,24 @@ fn run<S: Read + Send>(
         .map_err(|error| LayerError::Folder { path: target.to_path_buf(), source: error.into() })?;
     let already = ingest.as_ref().map_or(0, Ingest::length);
     let tee = Tee { source, ingest, replayed: already, count: 0 };
+    let decoder = Decoder::new(tee).map_err(LayerError::Read)?;
+    let is_plain = decoder.compression() == Compression::None;
+    let (mut early, late) = (is_plain.then(Sha256::new), (!is_plain).then(Sha256::new));
     let (pieces, incoming) = sync_channel(PIECES);
     let (spent, recycled) = channel();
     std::thread::scope(|scope| {
         let untar = scope.spawn(move || {
-            let reader = PieceReader::new(incoming, spent);
+            let reader = PieceReader { incoming, spent, piece: Vec::new(), used: 0, hasher: late, length: 0 };
             let mut archive = TarReader::new(reader);
             archive.record(skeleton);
             let content = unpack(&mut archive, root, limits, Whiteouts::Overlay)?;
             let reader = archive.drain().map_err(UnpackError::from)?;
             Ok::<_, UnpackError>((content, reader))
         });
-        let expanded = expand(tee, limits, |piece| {
+        let expanded = expand(decoder, limits, |piece| {
+            if let Some(hasher) = &mut early {
+                hasher.update(&piece);
+            }
             pieces.send(piece).map_err(|_| ExpandError::ReceiverGone)?;
             Ok(recycled.try_recv().unwrap_or_default())
         });
@@ -186,8 +193,8 @@ fn run<S: Read + Send>(
                 Err(LayerError::Read(io::ErrorKind::BrokenPipe.into()))
             }
             (Ok((compression, tee)), Ok((content, reader))) => {
-                let (diff_id, tar_size) =
-                    (Digest::from_bytes(reader.hasher.finalize().into()), reader.length);
+                let hash = early.or(reader.hasher).unwrap_or_default().finalize();
+                let (diff_id, tar_size) = (Digest::from_bytes(hash.into()), reader.length);
                 Ok((UnpackedLayer { diff_id, tar_size, compression, content }, tee))
             }
         }
@@ -202,11 +209,10 @@ enum ExpandError {
 
 /// Decompresses the source piece by piece. Each piece is handed over, and an empty buffer comes back.
 fn expand<S: Read>(
-    tee: Tee<S>,
+    mut decoder: Decoder<Tee<S>>,
     limits: &Limits,
     mut take: impl FnMut(Vec<u8>) -> Result<Vec<u8>, ExpandError>,
 ) -> Result<(Compression, Tee<S>), ExpandError> {
-    let mut decoder = Decoder::new(tee).map_err(ExpandError::Read)?;
     let mut total = 0u64;
     let mut piece = vec![0; PIECE];
     loop {
@@ -372,20 +378,14 @@ impl<S: Read> Read for Expanded<S> {
     }
 }
 
-/// The tar thread's end of the channel. It hashes each piece as it arrives.
+/// The tar thread's end of the channel. With a hasher, it hashes each piece as it arrives.
 struct PieceReader {
     incoming: Receiver<Vec<u8>>,
     spent: Sender<Vec<u8>>,
     piece: Vec<u8>,
     used: usize,
-    hasher: Sha256,
+    hasher: Option<Sha256>,
     length: u64,
-}
-
-impl PieceReader {
-    fn new(incoming: Receiver<Vec<u8>>, spent: Sender<Vec<u8>>) -> PieceReader {
-        PieceReader { incoming, spent, piece: Vec::new(), used: 0, hasher: Sha256::new(), length: 0 }
-    }
 }
 
 impl Read for PieceReader {
@@ -409,7 +409,9 @@ impl BufRead for PieceReader {
                 let _ = self.spent.send(spent);
             }
             self.used = 0;
-            self.hasher.update(&self.piece);
+            if let Some(hasher) = &mut self.hasher {
+                hasher.update(&self.piece);
+            }
             self.length += self.piece.len() as u64;
         }
         Ok(&self.piece[self.used..])
