@@ -229,17 +229,12 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
                 Err(error) if request.options.follow => {
                     tracing::debug!(%node, %error, "no logs from a node yet")
                 }
-                Err(error) if request.run.is_some() => {
-                    drop(sender.send(missing(&state, &node, ids, &error.message)).await);
-                }
-                Err(error) => tracing::warn!(%node, %error, "no logs from a node"),
+                Err(error) => drop(sender.send(missing(&state, &node, ids, &error.message)).await),
             }
         }
         if !request.options.follow {
             while let Some(answer) = answers.join_next().await {
-                if let Ok(Answer { node, tasks, is_whole: false, .. }) = answer
-                    && request.run.is_some()
-                {
+                if let Ok(Answer { node, tasks, is_whole: false, .. }) = answer {
                     drop(sender.send(missing(&state, &node, tasks, "the node does not answer")).await);
                 }
             }
@@ -278,7 +273,7 @@ fn missing(state: &State, node: &NodeId, tasks: Vec<(TaskId, TaskState)>, why: &
     let name = state.node(node).map_or(node.as_str(), |node| &node.description.hostname);
     let note = |(task_id, _)| LogMessage {
         node_id: node.clone(),
-        service_id: ServiceId::default(),
+        service_id: state.task(&task_id).map(|task| task.service_id.clone()).unwrap_or_default(),
         task_id,
         time: Timestamp::now(),
         source: LogSource::Stderr,
