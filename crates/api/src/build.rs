@@ -18,6 +18,10 @@ pub struct BuildOrder {
     pub dockerfile: String,
     /// Content of its `.dockerignore`.
     pub dockerignore: String,
+    /// The Dockerfile is not in the order, but in the build context, which is an archive or has a URL.
+    pub context_has_dockerfile: bool,
+    /// The client has to send its files. The answer is status 415, which says that the daemon takes them.
+    pub sends_files: bool,
     /// The build context. Without one, it is empty.
     pub context: Option<Folder>,
     /// Named contexts that are folders. Others are options.

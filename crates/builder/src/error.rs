@@ -79,6 +79,11 @@ pub enum Cause {
     /// Files of a `COPY`, an `ADD` or a mount.
     #[error(transparent)]
     Files(CopyError),
+    /// The files of a `COPY` or an `ADD` are not those that were there when it began.
+    #[error(
+        "the build context changed while it was copied: build again, and name files that keep changing in .dockerignore"
+    )]
+    Changed,
     /// Files that a process should see can't be mounted.
     #[error("mount {path} for a RUN")]
     Mount {

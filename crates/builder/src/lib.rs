@@ -38,6 +38,7 @@ pub mod journal;
 mod permit;
 mod platforms;
 mod prepare;
+mod relay;
 pub mod request;
 mod run;
 mod shown;
@@ -56,10 +57,11 @@ pub use journal::Journal;
 pub use permit::{Permit, Tenant};
 pub use platforms::platforms;
 pub use prepare::Examined;
+pub use relay::Relay;
 pub use request::{Fresh, NamedImage, Request, Surroundings};
 pub use shown::Shown;
 pub use stages::Prepared;
-pub use usage::{Kept, KeptKind, Removal};
+pub use usage::{Kept, KeptKind, Removal, Room};
 
 use gantry_engine::Engine;
 use gantry_images::catalog::LayerRef;
@@ -68,6 +70,9 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
+
+/// Folder of the sockets through which steps reach SSH agents.
+const AGENTS: &str = "agents";
 
 /// Where a builder keeps its own files, and what it works with.
 #[derive(Debug, Clone)]
@@ -110,6 +115,9 @@ impl Builder {
         let private = std::fs::set_permissions(&config.folder, Permissions::from_mode(0o700));
         private.map_err(error::io("change the mode of", &config.folder))?;
         shown::clear(&config.folder)?;
+        // Sockets of an earlier process may be there.
+        let _ = std::fs::remove_dir_all(folder(AGENTS));
+        std::fs::create_dir_all(folder(AGENTS)).map_err(error::io("create folder", folder(AGENTS)))?;
         let inner = Inner {
             contexts: files::contexts::Contexts::open(folder("contexts"))?,
             caches: caches::Caches::open(folder("caches"))?,

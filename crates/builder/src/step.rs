@@ -6,7 +6,7 @@ use key::Key;
 pub(crate) use key::Known;
 
 use crate::bases::blocking;
-use crate::error::Result;
+use crate::error::{Cause, Result};
 use crate::fetch::{self, Fetched};
 use crate::files::copy::{self, Input, Layer};
 use crate::files::times::Rewrite;
@@ -139,7 +139,8 @@ async fn make(work: &Work, below: Below<'_>, step: &Step, found: Found, entry: &
     };
     let key = match key.is_still_right(work, &step.operation, &trees).await? {
         true => key.digest,
-        // A client has changed its files meanwhile. Nobody can say to which of them the result belongs, so nobody may find it.
+        false if matches!(step.operation, Operation::Copy(_)) => return Err(Cause::Changed.into()),
+        // People go on working while a command runs. Nobody can say to which files its result belongs, so nobody may find it.
         false => Digest::of(format!("{} {}", key.digest, Timestamp::now()).as_bytes()),
     };
     let (layers, title) = (below.layers.to_vec(), step.title.clone());

@@ -61,21 +61,43 @@ pub struct Removal {
     pub unused_since: Option<Timestamp>,
     /// Also results that images have too.
     pub with_shared: bool,
-    /// The newest of the chosen stay until they take so many bytes.
-    pub keep: u64,
+    /// The newest of the chosen stay, as far as they fit into this.
+    pub room: Room,
+}
+
+/// How many bytes may stay, as `buildx prune` says it. 0 is no limit. Without any limit, nothing stays.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Room {
+    /// So many may stay, whatever the other limits say.
+    pub reserved: u64,
+    /// No more may stay.
+    pub max_used: u64,
+    /// So many should be free on the disk afterwards.
+    pub min_free: u64,
+}
+
+impl Room {
+    /// The bytes that may stay of `used`, when the disk has `free` ones; none if nothing may.
+    fn of(self, used: u64, free: u64) -> Option<u64> {
+        let by_disk = used.saturating_sub(self.min_free.saturating_sub(free));
+        let limits = [(self.max_used > 0).then_some(self.max_used), (self.min_free > 0).then_some(by_disk)];
+        let most = limits.into_iter().flatten().min().unwrap_or(0).max(self.reserved);
+        (most > 0).then_some(most)
+    }
 }
 
 impl Removal {
-    /// What to remove of all that is kept, the longest unused first.
-    pub fn choose(&self, kept: &[Kept]) -> Vec<Kept> {
+    /// What to remove of all that is kept, the longest unused first. The disk has `free` bytes.
+    fn choose(&self, kept: &[Kept], free: u64) -> Vec<Kept> {
         let mut chosen: Vec<Kept> = kept.iter().filter(|one| self.means(one)).cloned().collect();
         chosen.sort_by_key(|one| std::cmp::Reverse(one.used));
+        let room = self.room.of(chosen.iter().fold(0, |sum, one| one.size.saturating_add(sum)), free);
         let mut size = 0_u64;
         let newest = chosen.iter().take_while(|one| {
             size = size.saturating_add(one.size);
-            size <= self.keep
+            room.is_some_and(|room| size <= room)
         });
-        let count = if self.keep == 0 { 0 } else { newest.count() };
+        let count = newest.count();
         chosen.drain(..count);
         chosen.reverse();
         chosen
@@ -113,7 +135,9 @@ impl Builder {
     pub async fn remove_kept(&self, removal: Removal) -> Result<Vec<Kept>> {
         let this = self.clone();
         blocking("removing a part of the build cache", move || {
-            let chosen = removal.choose(&this.list_kept()?);
+            let folder = &this.inner.config.folder;
+            let disk = rustix::fs::statvfs(folder).map_err(|errno| io("measure", folder)(errno.into()))?;
+            let chosen = removal.choose(&this.list_kept()?, disk.f_bavail.saturating_mul(disk.f_frsize));
             let ids = |kind: KeptKind| -> Vec<String> {
                 chosen.iter().filter(|one| one.kind == kind).map(|one| one.id.clone()).collect()
             };
@@ -191,11 +215,16 @@ mod tests {
     fn the_longest_unused_goes_first_and_the_newest_stay() {
         let all = [kept("b", 10, 2), kept("a", 10, 1), kept("image", 10, 0), kept("c", 10, 3)];
         let ids = |removal: Removal| -> String {
-            removal.choose(&all).iter().map(|one| one.id.as_str()).collect::<Vec<_>>().join(" ")
+            removal.choose(&all, 100).iter().map(|one| one.id.as_str()).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(ids(Removal::default()), "a b c");
         assert_eq!(ids(Removal { with_shared: true, ..Removal::default() }), "image a b c");
-        assert_eq!(ids(Removal { keep: 25, ..Removal::default() }), "a");
+        let within = |reserved, max_used, min_free| {
+            ids(Removal { room: Room { reserved, max_used, min_free }, ..Removal::default() })
+        };
+        assert_eq!([within(25, 0, 0), within(0, 25, 0), within(25, 5, 0)], ["a"; 3]);
+        assert_eq!([within(0, 0, 100), within(0, 0, 101), within(0, 0, 500)], ["", "a", "a b c"]);
+        assert_eq!([within(0, 15, 101), within(10, 0, 500)], ["a b"; 2]);
         let since = Some(Timestamp::from_second(2).unwrap());
         assert_eq!(ids(Removal { unused_since: since, ..Removal::default() }), "a");
         assert_eq!(ids(Removal { kinds: vec![KeptKind::Context], ..Removal::default() }), "");

@@ -94,6 +94,54 @@ fn only_changes_are_sent_and_an_older_context_stays_as_it_was() {
 }
 
 #[test]
+fn unchanged_folders_move_over_when_nobody_uses_the_older_context() {
+    let sender = Sender::new();
+    let inode = |folder: &str| {
+        let contexts = fs::read_dir(sender.folder.path().join("contexts")).unwrap().flatten();
+        contexts
+            .filter_map(|entry| entry.path().join("files").join(folder).metadata().ok())
+            .map(|found| found.ino())
+            .last()
+    };
+    let send = || {
+        let (context, _) = sender.send();
+        assert_eq!(of_path(&context.tree(), "/").unwrap(), sender.digest());
+        assert_eq!(read(&context, "a/1"), read(&context, "b/one"));
+        context.tree()
+    };
+    send();
+    let deep = inode("a/deep");
+    fs::write(sender.file("a/1"), "changed").unwrap();
+    let used = send();
+    assert_eq!((inode("a/deep"), sender.folders()), (deep, 1));
+    fs::remove_file(sender.file("z")).unwrap();
+    send();
+    assert_eq!(used.read("a/deep/2", 100).unwrap().unwrap(), b"a/deep/2", "a tree alone is a use, too");
+    drop(used);
+    // The folder looks as before, and has as many files.
+    let time = sender.file("a/deep").metadata().unwrap().modified().unwrap();
+    fs::rename(sender.file("a/deep/2"), sender.file("a/deep/3")).unwrap();
+    File::open(sender.file("a/deep")).unwrap().set_modified(time).unwrap();
+    send();
+    fs::remove_file(sender.file("a/deep/3")).unwrap();
+    File::open(sender.file("a/deep")).unwrap().set_modified(time).unwrap();
+    send();
+}
+
+#[test]
+fn a_client_that_goes_away_leaves_the_kept_context_whole() {
+    let sender = Sender::new();
+    sender.send();
+    fs::write(sender.file("z"), "changed").unwrap();
+    let mut incoming = sender.contexts.receive("../../a hostile key\0");
+    harness::send(&sender.file(""), &mut incoming).unwrap();
+    drop(incoming);
+    let (context, wanted) = sender.send();
+    assert_eq!(wanted, ["z"]);
+    assert_eq!(of_path(&context.tree(), "/").unwrap(), sender.digest());
+}
+
+#[test]
 fn files_of_another_folder_are_noticed_though_they_look_the_same() {
     let sender = Sender::new();
     sender.send();

@@ -1,8 +1,9 @@
 //! Contexts are the files that clients send for their builds.
 //!
 //! A context of a folder is kept for the next build of it, so that only changes travel and are written. Each has a folder of its
-//! own, in which unchanged files are hard links to those of the context before. So a context never changes once it is there: builds
-//! of one folder do not disturb each other, and layers may take its files by hard links, too.
+//! own, in which unchanged files are hard links to those of the context before. If nobody uses that one, its unchanged folders
+//! move over as a whole. So a context never changes while it is used: builds of one folder do not disturb each other, and layers may
+//! take its files by hard links, too.
 //!
 //! ```text
 //! boot                   the run of the kernel in which all this was written
@@ -47,8 +48,6 @@ const SHOWN: usize = 200;
 #[derive(Debug, Clone)]
 pub struct Context {
     tree: Arc<Tree>,
-    /// They are there as long as somebody uses them.
-    _place: Option<Arc<Place>>,
     /// Where they came from, if that was no client.
     material: Option<Material>,
 }
@@ -76,12 +75,12 @@ impl Context {
 
     /// No files.
     pub fn empty() -> Context {
-        Context { tree: Arc::new(Tree::empty()), _place: None, material: None }
+        Context { tree: Arc::new(Tree::empty()), material: None }
     }
 
     /// An open folder of this host, without what the patterns ignore. Nothing is copied, so its owner may still change it.
     pub fn of_host(folder: OwnedFd, ignored: Patterns) -> Arc<Context> {
-        Arc::new(Context { tree: Arc::new(Tree::of_host(folder, ignored)), _place: None, material: None })
+        Arc::new(Context { tree: Arc::new(Tree::of_host(folder, ignored)), material: None })
     }
 }
 
@@ -206,6 +205,21 @@ impl Contexts {
         open_context(place, Some(Arc::new(index)))
     }
 
+    /// Forgets the context of a key, if only the caller uses it. Then the caller may take it apart.
+    fn give_up(&self, key: &str, place: &Arc<Place>) -> bool {
+        let (mut kept, name) = (self.kept(), name_of(key));
+        // The map has one, and the caller. Others get theirs from the map.
+        let is_alone =
+            Arc::strong_count(place) == 2 && kept.get(&name).is_some_and(|kept| Arc::ptr_eq(kept, place));
+        // Without its index, the next process knows that it is half.
+        let is_given_up = is_alone && fs::remove_file(place.folder.join("index")).is_ok();
+        if is_given_up {
+            kept.remove(&name);
+            place.is_kept.store(false, Ordering::Relaxed);
+        }
+        is_given_up
+    }
+
     /// All kept contexts. Blocks.
     pub fn list(&self) -> Vec<Kept> {
         let kept: Vec<Arc<Place>> = self.kept().values().cloned().collect();
@@ -265,7 +279,7 @@ impl Outline {
 
     /// Everything is there. Blocks.
     pub fn done(self) -> Result<Arc<Context>> {
-        let index = digest::index(&Tree::of_kept(&self.files(), None)?)?;
+        let index = digest::index(&Tree::of_kept(&self.files(), None, Arc::clone(&self.place) as _)?)?;
         self.contexts.keep(&self.key, self.place, index)
     }
 }
@@ -288,6 +302,7 @@ fn name_of(key: &str) -> String {
 
 fn open_context(place: Arc<Place>, index: Option<Arc<Index>>) -> Result<Arc<Context>> {
     // As long as this process lives, no other context gets this folder.
-    let tree = Tree::of_kept(&place.files(), index)?.identified(&place.folder.to_string_lossy());
-    Ok(Arc::new(Context { tree: Arc::new(tree), _place: Some(place), material: None }))
+    let tree = Tree::of_kept(&place.files(), index, Arc::clone(&place) as _)?
+        .identified(&place.folder.to_string_lossy());
+    Ok(Arc::new(Context { tree: Arc::new(tree), material: None }))
 }

@@ -142,6 +142,16 @@ impl Index {
         self.bytes[MAGIC.len()..HEAD].copy_from_slice(&sum.to_le_bytes());
     }
 
+    /// How many records after this one lie in it.
+    pub fn count_below(&self, number: usize) -> usize {
+        let Some(folder) = self.get(number) else { return 0 };
+        self.starts[number + 1..].partition_point(|start| {
+            let record = &self.bytes[*start..];
+            let rest = record[PATH..PATH + length(record)].strip_prefix(folder.path);
+            rest.is_some_and(|rest| rest.starts_with(b"/"))
+        })
+    }
+
     /// The record with this path.
     pub fn find(&self, path: &Path) -> Option<Record<'_>> {
         let path = path.as_os_str().as_bytes();

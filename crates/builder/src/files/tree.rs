@@ -78,11 +78,16 @@ struct Rules {
     ignored: Patterns,
     /// What is known of the files already.
     index: Option<Arc<Index>>,
+    /// The files stay as long as this does.
+    keeper: Option<Keeper>,
 }
+
+/// Whatever keeps the files of a tree.
+type Keeper = Arc<dyn std::fmt::Debug + Send + Sync>;
 
 impl Rules {
     fn of(origin: Origin) -> Rules {
-        Rules { origin, ignored: Patterns::default(), index: None }
+        Rules { origin, ignored: Patterns::default(), index: None, keeper: None }
     }
 }
 
@@ -134,8 +139,8 @@ impl Tree {
     }
 
     /// A plain folder that nobody changes any more, and what is known of its files.
-    pub(crate) fn of_kept(path: &Path, index: Option<Arc<Index>>) -> Result<Tree> {
-        let rules = Rules { index, ..Rules::of(Origin::Kept) };
+    pub(crate) fn of_kept(path: &Path, index: Option<Arc<Index>>, keeper: Keeper) -> Result<Tree> {
+        let rules = Rules { index, keeper: Some(keeper), ..Rules::of(Origin::Kept) };
         Ok(Tree::new(vec![open(path)?], rules))
     }
 
@@ -162,8 +167,8 @@ impl Tree {
 
     /// The same files without some of them. What was left out before comes back.
     pub fn without(&self, ignored: Patterns) -> Tree {
-        let rules = self.root.rules();
-        let rules = Rules { origin: rules.origin, ignored, index: rules.index.clone() };
+        let Rules { origin, index, keeper, .. } = self.root.rules();
+        let rules = Rules { origin: *origin, ignored, index: index.clone(), keeper: keeper.clone() };
         Tree { root: self.root.with_rules(Arc::new(rules)), identity: None }
     }
 

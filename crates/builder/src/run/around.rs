@@ -4,14 +4,14 @@ use crate::bases::blocking;
 use crate::caches;
 use crate::error::{Cause, Error, Result, io};
 use crate::files::digest;
+use crate::relay::Relay;
 use crate::shown::Shown;
 use crate::step::Trees;
 use crate::work::Work;
 use gantry_dockerfile::{Access, Mount, MountKind, Run, Source};
 use gantry_engine::InjectedFile;
 use gantry_model::container::{ContainerMount, MountSource, Propagation, ReadOnlyDepth};
-use std::fs::Permissions;
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::fs::chown;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(super) struct Around {
     pub mounts: Vec<ContainerMount>,
     pub files: Vec<InjectedFile>,
     pub env: Vec<String>,
-    agents: usize,
+    agents: Vec<Relay>,
     shown: Vec<Shown>,
     /// Caches by what identifies them in this command.
     caches: Vec<(String, caches::Guard)>,
@@ -114,23 +114,24 @@ impl Around {
                 let Some(socket) = work.inputs.agent(id).await? else {
                     return if *required { Err(missing("ssh", id)) } else { Ok(()) };
                 };
-                self.agent(&mount.target, &socket, &mount.access)?;
+                // The mount says who owns its socket. That of the client must stay as it is.
+                let relay = Relay::to(&work.builder.inner.config.folder.join(crate::AGENTS), socket)?;
+                self.agent(&mount.target, relay, &mount.access)?;
             }
         }
         Ok(())
     }
 
-    fn agent(&mut self, target: &str, socket: &Path, wanted: &Access) -> Result<()> {
-        let (uid, gid, mode) = access(wanted, 0o600);
-        chown(socket, Some(uid), Some(gid)).map_err(io("change the owner of", socket))?;
-        let changed = std::fs::set_permissions(socket, Permissions::from_mode(mode));
-        changed.map_err(io("change the mode of", socket))?;
-        let target = if target.is_empty() { format!("{AGENT}.{}", self.agents) } else { target.to_owned() };
-        if self.agents == 0 {
+    fn agent(&mut self, target: &str, relay: Relay, wanted: &Access) -> Result<()> {
+        let ((uid, gid, mode), number) = (access(wanted, 0o600), self.agents.len());
+        chown(relay.path(), Some(uid), Some(gid)).map_err(io("change the owner of", relay.path()))?;
+        relay.set_mode(mode)?;
+        let target = if target.is_empty() { format!("{AGENT}.{number}") } else { target.to_owned() };
+        if number == 0 {
             self.env.push(format!("SSH_AUTH_SOCK={target}"));
         }
-        self.agents += 1;
-        self.bind(&target, socket, true);
+        self.bind(&target, relay.path(), true);
+        self.agents.push(relay);
         Ok(())
     }
 

@@ -1,13 +1,14 @@
 //! `gantry build`
 //!
 //! ```text
-//! flags ──► options, secret, output ──► BuildOrder ──► direct: POST /gantry/build ──► progress ──► deliver
-//!     └───► source: folder, archive, URL ───────────► classic: POST /build ─┘
+//! flags ──► options, secret, agent, output ──► BuildOrder ──► direct: POST /gantry/build ──► progress ──► deliver
+//!     └───► source: folder, archive, URL ─────────┘       └─► classic, for Docker: POST /build ─┘
 //! ```
 //!
 //! On the daemon's own machine the daemon reads the folder where it is. So the command does nothing before its request that
 //! is not necessary: no look at the files, no question about versions.
 
+mod agent;
 mod cache;
 mod classic;
 mod deliver;
@@ -130,7 +131,7 @@ pub struct Arguments {
     /// Size of /dev/shm in steps
     #[arg(long, value_name = "BYTES")]
     shm_size: Option<String>,
-    /// An SSH agent for RUN --mount=type=ssh: default or ID=SOCKET
+    /// An SSH agent or keys for RUN --mount=type=ssh: default, ID=SOCKET or ID=KEY[,KEY]
     #[arg(long)]
     ssh: Vec<String>,
     /// Name the image
@@ -183,7 +184,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         let _ = std::fs::remove_file(path);
     }
     let source = Source::find(&arguments.context, arguments.file.as_deref(), &mut std::io::stdin())?;
-    let order = arguments.order(&source, &wanted, context).await?;
+    let agents = agent::Agents::of(&arguments.ssh, &variable)?;
+    let order =
+        BuildOrder { agents: agents.sockets.clone(), ..arguments.order(&source, &wanted, context).await? };
     let known = if wanted.outputs.is_kept { Vec::new() } else { deliver::known(context).await? };
     // The end of the connection stops the build.
     let built = tokio::select! {
@@ -213,30 +216,15 @@ async fn build(
     let mut folders = direct::Folders::default();
     folders.add_named(&arguments.build_context, &mut order)?;
     cache::add(&arguments.cache_from, &arguments.cache_to, &mut folders, &mut order)?;
-    let direct = match &source {
-        Source::Folder { context: folder, recipe } if context.client.is_local() => {
-            Some((folder.clone(), recipe))
-        }
-        Source::RemoteFiles { address, recipe } => {
-            order.options.insert("context".to_owned(), address.clone());
-            Some((None, recipe))
-        }
-        _ => None,
+    folders.add_source(&source, context.client.is_local(), &mut order)?;
+    let Some(built) = direct::build(&order, (&source, &folders), &mut Progress::new(mode)?, context).await?
+    else {
+        return classic::build(&order, source, mode, context).await;
     };
-    if let Some((folder, recipe)) = direct {
-        order.options.insert("filename".to_owned(), recipe.name());
-        order.dockerfile.clone_from(&recipe.text);
-        order.dockerignore.clone_from(&recipe.ignored);
-        order.context = folder.as_deref().map(|folder| folders.open(folder)).transpose()?;
-        let (files, mut progress) = ((folder.as_deref(), &folders), Progress::new(mode)?);
-        if let Some(built) = direct::build(&order, files, &mut progress, context).await? {
-            if let Built::Image(image) = &built {
-                cache::finish(&order.cache_to, &image.caches)?;
-            }
-            return Ok(built);
-        }
+    if let Built::Image(image) = &built {
+        cache::finish(&order.cache_to, &image.caches)?;
     }
-    classic::build(&order, source, mode, context).await
+    Ok(built)
 }
 
 impl Wanted {
@@ -334,7 +322,6 @@ impl Arguments {
         Ok(BuildOrder {
             options,
             secrets: self.secret.iter().map(|text| secret::secret(text, &variable)).collect::<Result<_>>()?,
-            agents: self.ssh.iter().map(|text| secret::agent(text, &variable)).collect::<Result<_>>()?,
             logins: login::logins(&config, &mentioned),
             entitlements,
             names: if wanted.outputs.is_kept { wanted.names.clone() } else { Vec::new() },

@@ -50,11 +50,24 @@ pub struct WithStorage {
     /// Remove all unused build cache, not just dangling ones
     #[arg(short, long)]
     all: bool,
-    /// Amount of disk space to keep for cache
-    #[arg(long, value_name = "BYTES")]
-    keep_storage: Option<String>,
+    #[command(flatten)]
+    room: Room,
     #[command(flatten)]
     common: Common,
+}
+
+/// How much of the build cache stays.
+#[derive(Debug, Default, Args)]
+struct Room {
+    /// Amount of disk space always allowed to keep for cache
+    #[arg(long, visible_alias = "keep-storage", value_name = "BYTES")]
+    reserved_space: Option<String>,
+    /// Maximum amount of disk space allowed to keep for cache
+    #[arg(long, value_name = "BYTES")]
+    max_used_space: Option<String>,
+    /// Target amount of free disk space after pruning
+    #[arg(long, value_name = "BYTES")]
+    min_free_space: Option<String>,
 }
 
 /// What the user asks for, of whatever kind.
@@ -62,31 +75,31 @@ pub struct WithStorage {
 pub struct Request {
     all: bool,
     volumes: bool,
-    keep_storage: Option<String>,
+    room: Room,
     common: Common,
 }
 
 impl From<Common> for Request {
     fn from(common: Common) -> Self {
-        Self { all: false, volumes: false, keep_storage: None, common }
+        Self { all: false, volumes: false, room: Room::default(), common }
     }
 }
 
 impl From<WithAll> for Request {
     fn from(WithAll { all, common }: WithAll) -> Self {
-        Self { all, volumes: false, keep_storage: None, common }
+        Self { all, volumes: false, room: Room::default(), common }
     }
 }
 
 impl From<WithVolumes> for Request {
     fn from(WithVolumes { all, volumes, common }: WithVolumes) -> Self {
-        Self { all, volumes, keep_storage: None, common }
+        Self { all, volumes, room: Room::default(), common }
     }
 }
 
 impl From<WithStorage> for Request {
-    fn from(WithStorage { all, keep_storage, common }: WithStorage) -> Self {
-        Self { all, volumes: false, keep_storage, common }
+    fn from(WithStorage { all, room, common }: WithStorage) -> Self {
+        Self { all, volumes: false, room, common }
     }
 }
 
@@ -225,8 +238,16 @@ fn query(step: Step, request: &Request) -> Result<Query> {
             }
         }
         What::BuildCache => {
-            let kept = request.keep_storage.as_deref().map(gantry_model::size::parse).transpose()?;
-            query = query.flag("all", request.all).option("keep-storage", kept);
+            let Room { reserved_space, max_used_space, min_free_space } = &request.room;
+            query = query.flag("all", request.all);
+            // Older daemons know the first only by this name.
+            for (name, size) in [
+                ("keep-storage", reserved_space),
+                ("max-used-space", max_used_space),
+                ("min-free-space", min_free_space),
+            ] {
+                query = query.option(name, size.as_deref().map(gantry_model::size::parse).transpose()?);
+            }
         }
         _ => {}
     }
@@ -254,7 +275,8 @@ mod tests {
     #[test]
     fn the_build_cache_keeps_some_storage() {
         let common = Common { filter: vec!["until=1h".into()], force: true };
-        let request = WithStorage { all: true, keep_storage: Some("1k".into()), common }.into();
+        let room = Room { reserved_space: Some("1k".into()), ..Room::default() };
+        let request = WithStorage { all: true, room, common }.into();
         let query = format!("{:?}", query(BUILD_CACHE, &request).unwrap());
         assert!(query.contains(r#"("all", "1"), ("keep-storage", "1024")"#), "{query}");
         assert!(query.contains("until"), "{query}");

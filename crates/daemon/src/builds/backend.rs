@@ -248,6 +248,9 @@ fn tell_of_what_is_ignored(build: &Build, options: &Options, journal: &Journal) 
             (name, value) if name.contains("compression") && value != "gzip" => {
                 "Layers are compressed with gzip when they are pushed."
             }
+            (name, _) if name.starts_with("annotation") => {
+                "Images built here have labels, and no annotations."
+            }
             ("platform-split", "false") => "Several platforms have a folder each.",
             _ => return None,
         };

@@ -1,6 +1,6 @@
 //! The build cache, as `docker buildx du`, `docker builder prune` and `docker system df` see it.
 
-use gantry_builder::{Builder, Kept, KeptKind, Removal};
+use gantry_builder::{Builder, Kept, KeptKind, Removal, Room};
 use gantry_buildkit::{Failure, Prune, Usage};
 use jiff::Timestamp;
 
@@ -117,7 +117,11 @@ pub(super) async fn prune(builder: &Builder, prune: Prune) -> Result<Vec<Usage>,
     let removal = Removal {
         unused_since: (!prune.keep.is_zero()).then(|| Timestamp::now() - prune.keep),
         with_shared: prune.all,
-        keep: prune.reserved_space.max(prune.max_used_space),
+        room: Room {
+            reserved: prune.reserved_space,
+            max_used: prune.max_used_space,
+            min_free: prune.min_free_space,
+        },
         ..Removal::default()
     };
     let removed = remove(builder, removal, &filter).await;

@@ -6,7 +6,7 @@ mod folder;
 
 pub use files::{Source, read_order};
 
-use super::recipe::{Recipe, keeps_git, platforms};
+use super::recipe::{Recipe, ignored_of, keeps_git, platforms, text_of};
 use super::{Node, attest, check, exchange, steps};
 use crate::daemon::Daemon;
 use crate::http::ApiError;
@@ -31,6 +31,7 @@ use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use tokio::sync::OnceCell;
 use tokio::sync::mpsc::UnboundedSender;
 
 /// What the client has.
@@ -40,6 +41,34 @@ struct Here {
     files: Files,
     order: BuildOrder,
     pass: Arc<Pass>,
+    /// The build context, once it is needed.
+    context: OnceCell<Arc<Context>>,
+}
+
+impl Here {
+    /// The build context. One with a URL is fetched once, so that the Dockerfile and the steps see the same files.
+    async fn context(&self, journal: &Journal) -> Result<Arc<Context>> {
+        let find = async || match &self.options.context {
+            Place::Remote(url) => self.remote(url, journal).await,
+            _ => Ok(Arc::clone(&self.files.context)),
+        };
+        self.context.get_or_try_init(find).await.cloned()
+    }
+
+    async fn remote(&self, url: &str, journal: &Journal) -> Result<Arc<Context>> {
+        self.node.builder.remote_context(url, keeps_git(&self.options), self, journal).await
+    }
+
+    /// The texts of the Dockerfile, and of the file that says what the context leaves out.
+    async fn definition(&self, journal: &Journal) -> Result<(Vec<u8>, Option<Vec<u8>>)> {
+        let BuildOrder { dockerfile, dockerignore, context_has_dockerfile, .. } = &self.order;
+        if !context_has_dockerfile {
+            return Ok((dockerfile.clone().into(), Some(dockerignore.clone().into())));
+        }
+        let (name, files) = (&self.options.dockerfile, self.context(journal).await?.tree());
+        let missing = || Cause::Client(format!("read the Dockerfile: the build context has no file {name}"));
+        Ok((text_of(&files, name)?.ok_or_else(missing)?, ignored_of(&files, name)?))
+    }
 }
 
 impl Inputs for Here {
@@ -54,11 +83,10 @@ impl Inputs for Here {
         journal: &'a Journal,
     ) -> BoxFuture<'a, Result<Arc<Context>>> {
         Box::pin(async move {
-            let place = name.map_or(Some(&self.options.context), |name| self.options.contexts.get(name));
-            if let Some(Place::Remote(url)) = place {
-                return self.node.builder.remote_context(url, keeps_git(&self.options), self, journal).await;
+            let Some(name) = name else { return self.context(journal).await };
+            if let Some(Place::Remote(url)) = self.options.contexts.get(name) {
+                return self.remote(url, journal).await;
             }
-            let Some(name) = name else { return Ok(Arc::clone(&self.files.context)) };
             let missing = || Cause::Client(format!("there is no build context {name:?}")).into();
             self.files.contexts.get(name).cloned().ok_or_else(missing)
         })
@@ -101,31 +129,33 @@ pub async fn build(
 ) -> Result<(), ApiError> {
     let bad = |text: String| ApiError::bad_request(text);
     let options = Options::read(&order.options).map_err(|error| bad(error.to_string()))?;
-    let recipe =
-        Recipe::read(&options.dockerfile, order.dockerfile.as_bytes(), Some(order.dockerignore.as_bytes()));
-    let recipe = match recipe {
-        Ok(recipe) => recipe,
-        Err(error) => {
-            let _ = news.send(failure(&error, &options.dockerfile, &order.dockerfile));
-            return Ok(());
-        }
-    };
     let names = order.names.iter().map(|name| Reference::parse(name).map(Reference::with_default_tag));
     let names: Vec<Reference> =
         names.collect::<std::result::Result<_, _>>().map_err(|error| bad(error.to_string()))?;
     let (node, admit) = (&daemon.node, || Pass::begin(daemon, actor, &names, &options.labels));
     let (files, pass) = match source {
-        Source::Folders(caller) => (Files::open(actor, caller, &order, &recipe.ignored)?, admit()?),
+        Source::Folders(caller) => (Files::open(actor, caller, &order)?, admit()?),
         Source::Archives(body) => {
             let pass = admit()?;
             (Files::receive(node, &order, body).await.inspect_err(|_| pass.end(false))?, pass)
         }
     };
-    let inputs = Arc::new(Here { node: node.clone(), options: options.clone(), files, order, pass });
-    let last = run(node, &recipe, &options, &inputs, &names, inputs.order.push, &news).await;
+    let inputs = Arc::new(Here { node: node.clone(), options, files, order, pass, context: OnceCell::new() });
+    let events = news.clone();
+    let journal = steps::journal(span::Place::present(), move |event| drop(events.send(News::Event(event))));
+    let name = &inputs.options.dockerfile;
+    let last = match inputs.definition(&journal).await {
+        Ok((text, ignored)) => {
+            let built = async {
+                run(&Recipe::read(name, &text, ignored.as_deref())?, &inputs, &names, journal).await
+            };
+            built.await.map_err(|error| failure(&error, name, &String::from_utf8_lossy(&text)))
+        }
+        Err(error) => Err(failure(&error, name, "")),
+    };
     inputs.pass.end(last.is_ok());
     // If nobody listens any more, nobody needs to know.
-    let _ = news.send(last.unwrap_or_else(|error| failure(&error, &recipe.name, &recipe.text)));
+    let _ = news.send(last.unwrap_or_else(|failure| failure));
     Ok(())
 }
 
@@ -141,17 +171,8 @@ fn failure(error: &Error, name: &str, text: &str) -> News {
     }
 }
 
-async fn run(
-    node: &Node,
-    recipe: &Recipe,
-    options: &Options,
-    inputs: &Arc<Here>,
-    names: &[Reference],
-    push: bool,
-    news: &UnboundedSender<News>,
-) -> Result<News> {
-    let news = news.clone();
-    let journal = steps::journal(span::Place::present(), move |event| drop(news.send(News::Event(event))));
+async fn run(recipe: &Recipe, inputs: &Arc<Here>, names: &[Reference], journal: Journal) -> Result<News> {
+    let Here { node, options, .. } = &**inputs;
     let order = gantry_buildkit::Order {
         entitlements: inputs.order.entitlements.iter().cloned().collect(),
         cache_to: inputs.order.cache_to.iter().map(outside).collect(),
@@ -171,7 +192,7 @@ async fn run(
     let id = node.put(&inputs.pass, &images, names, &attest::wanted(options)?).await?.to_string();
     entry.transfer(&format!("writing image {id}"), 0, 0, Timestamp::now(), true);
     let mut pushed = None;
-    for name in names.iter().filter(|_| push) {
+    for name in names.iter().filter(|_| inputs.order.push) {
         let done = node.push(&inputs.pass, name, &**inputs, &journal).await?;
         pushed = Some(done.digest.to_string());
     }

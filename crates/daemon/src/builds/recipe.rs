@@ -53,11 +53,7 @@ impl Recipe {
     /// Reads the Dockerfile of a whole context; none if it is not there.
     pub fn of(files: &Tree, name: &str) -> Result<Option<Recipe>> {
         let Some(text) = text_of(files, name)? else { return Ok(None) };
-        let ignored = match files.read(&format!("{name}.dockerignore"), LARGEST)? {
-            Some(text) => Some(text),
-            None => files.read(DOCKERIGNORE, LARGEST)?,
-        };
-        Recipe::read(name, &text, ignored.as_deref()).map(Some)
+        Recipe::read(name, &text, ignored_of(files, name)?.as_deref()).map(Some)
     }
 
     /// What the builder has to do for one platform.
@@ -103,6 +99,14 @@ impl Recipe {
             pull: options.pull,
             surroundings: surroundings(options, order),
         })
+    }
+}
+
+/// The text of the file that says what a whole context leaves out for the Dockerfile of this name.
+pub(super) fn ignored_of(files: &Tree, name: &str) -> Result<Option<Vec<u8>>> {
+    match files.read(&format!("{name}.dockerignore"), LARGEST)? {
+        Some(text) => Ok(Some(text)),
+        None => Ok(files.read(DOCKERIGNORE, LARGEST)?),
     }
 }
 

@@ -1,7 +1,7 @@
 //! A context on its way in.
 //!
-//! As long as all entries are those of the kept context, nothing is written. With the first that differs a new folder begins, which
-//! gets hard links for all that came before.
+//! As long as all entries are those of the kept context, nothing is written. With the first that differs a new folder begins. It
+//! gets the unchanged files at the end, so a client that goes away leaves the kept context whole.
 
 use super::written::Written;
 use super::{Context, Contexts, Place, name_of, open_context, read_index};
@@ -49,7 +49,7 @@ pub struct Incoming {
 }
 
 /// The context that is kept under the same key.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct Old {
     place: Arc<Place>,
     index: Arc<Index>,
@@ -197,14 +197,16 @@ impl Incoming {
         self.fresh()?;
         let Some(fresh) = self.fresh.take() else { return Err(io("receive", &self.key)(gone())) };
         let place = Arc::clone(&fresh.place);
-        self.contexts.keep(&self.key, place, fresh.end()?)
+        let may_take =
+            fresh.old.as_ref().is_some_and(|(old, _)| self.contexts.give_up(&self.key, &old.place));
+        self.contexts.keep(&self.key, place, fresh.end(may_take)?)
     }
 
     /// The new folder, which begins with what came so far.
     fn fresh(&mut self) -> Result<&mut Fresh> {
         if self.fresh.is_none() {
             let place = self.contexts.place(&name_of(&self.key))?;
-            let mut fresh = Fresh::new(place, self.old.clone(), self.begun - UNSURE)?;
+            let mut fresh = Fresh::new(place, self.old.take(), self.begun - UNSURE)?;
             for _ in 0..self.same {
                 fresh.repeat()?;
             }
@@ -227,6 +229,8 @@ struct Fresh {
     old: Option<(Old, Written)>,
     /// The record of the old index that may be the next entry.
     next: usize,
+    /// Unchanged entries, by their numbers in the new and in the old index.
+    repeated: Vec<(usize, usize)>,
     /// Other names of files, with their first ones. They are made at the end, when the files are there.
     links: Vec<(usize, PathBuf)>,
     /// Times of folders. Each new file would change them.
@@ -240,25 +244,50 @@ impl Fresh {
         let open = |place: &Place| Written::open(&place.files()).map_err(io("open", place.files()));
         let files = open(&place)?;
         let old = old.map(|old| open(&old.place).map(|files| (old, files))).transpose()?;
-        let (links, times) = (Vec::new(), Vec::new());
-        Ok(Fresh { place, files, index: Index::new(), old, next: 0, links, times, sure_until })
+        let (repeated, links, times) = Default::default();
+        Ok(Fresh { place, files, index: Index::new(), old, next: 0, repeated, links, times, sure_until })
     }
 
     /// Takes over the next record of the old context.
     fn repeat(&mut self) -> Result<()> {
         let Some((old, files)) = &mut self.old else { return Ok(()) };
         let Some(record) = old.index.get(self.next) else { return Ok(()) };
-        self.next += 1;
         let path = Path::new(OsStr::from_bytes(record.path));
-        match record.kind {
-            Kind::Folder => {
-                let time = self.files.repeat_folder(files, path).map_err(io("take over folder", path))?;
-                self.times.push((path.to_owned(), time));
-            }
-            Kind::Nothing => {}
-            _ => self.files.link(files, path).map_err(io("take over", path))?,
+        if record.kind == Kind::Folder {
+            let time = self.files.repeat_folder(files, path).map_err(io("take over folder", path))?;
+            self.times.push((path.to_owned(), time));
         }
-        self.index.push(&record).map_err(io("list", path))?;
+        self.repeated.push((self.index.push(&record).map_err(io("list", path))?, self.next));
+        self.next += 1;
+        Ok(())
+    }
+
+    /// Brings the unchanged files of the old context. With `may_take`, that loses the folders in which nothing has changed.
+    fn take_over(&mut self, may_take: bool) -> Result<()> {
+        let Some((old, files)) = &mut self.old else { return Ok(()) };
+        let mut rest = self.repeated.as_slice();
+        while let [(new, before), later @ ..] = rest {
+            rest = later;
+            let Some(record) = self.index.get(*new) else { continue };
+            let path = Path::new(OsStr::from_bytes(record.path));
+            match record.kind {
+                Kind::Folder if may_take => {
+                    let count = self.index.count_below(*new);
+                    // Numbers only rise. So if the last entry in the folder is at its place, then all are.
+                    let is_same = count > 0
+                        && old.index.count_below(*before) == count
+                        && later.get(count - 1) == Some(&(new + count, before + count));
+                    // Some file systems can't do that.
+                    if is_same && self.files.exchange(files, path).is_ok() {
+                        rest = &later[count..];
+                    }
+                }
+                Kind::Folder | Kind::Nothing => {}
+                Kind::Other | Kind::HardLink => {
+                    self.files.link(files, path).map_err(io("take over", path))?
+                }
+            }
+        }
         Ok(())
     }
 
@@ -270,7 +299,7 @@ impl Fresh {
             match order(record.path, path) {
                 Ordering::Less => self.next += 1,
                 Ordering::Equal => {
-                    let is_same = record.kind == Kind::Other && record.stamp == *stamp;
+                    let is_same = record.kind != Kind::HardLink && record.stamp == *stamp;
                     return is_same.then_some(record.digest);
                 }
                 Ordering::Greater => return None,
@@ -350,7 +379,8 @@ impl Fresh {
     }
 
     /// Makes what could not be made before.
-    fn end(mut self) -> Result<Index> {
+    fn end(mut self, may_take: bool) -> Result<Index> {
+        self.take_over(may_take)?;
         for (number, first) in std::mem::take(&mut self.links) {
             let path = self.path(number);
             self.files.add_name(&first, &path).map_err(io("link", &path))?;

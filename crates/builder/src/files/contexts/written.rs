@@ -5,7 +5,7 @@ use crate::files::crew::link_or_copy;
 use crate::files::tree::xattrs;
 use gantry_linux::root::{FileTime, Root};
 use gantry_model::build::{Entry, Kind};
-use rustix::fs::{AtFlags, FileType, Mode};
+use rustix::fs::{AtFlags, FileType, Mode, RenameFlags};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
@@ -65,6 +65,13 @@ impl Written {
         let (from, name) = other.at(path)?;
         let (to, _) = self.at(path)?;
         link_or_copy(from, to, name)
+    }
+
+    /// Exchanges a folder, and all that is in it, with that of another context.
+    pub fn exchange(&mut self, other: &mut Written, path: &Path) -> io::Result<()> {
+        let (from, name) = other.at(path)?;
+        let (to, _) = self.at(path)?;
+        Ok(rustix::fs::renameat_with(from, name, to, name, RenameFlags::EXCHANGE)?)
     }
 
     /// Makes something that is neither a folder nor a regular file.

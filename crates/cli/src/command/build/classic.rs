@@ -1,4 +1,4 @@
-//! A build for which the files are sent: the classic `POST /build`. It serves daemons on other machines, archives and URLs.
+//! A build by a daemon that is not Gantry's: the classic `POST /build`.
 
 use super::Built;
 use super::pack::{Selection, pack};
@@ -31,7 +31,7 @@ const ARCHIVE: &str = "application/x-tar";
 
 /// Sends an order and its files, and shows the answer until the image is there.
 pub async fn build(order: &BuildOrder, source: Source, mode: Mode, context: &Context) -> Result<Built> {
-    refuse_what_needs_the_files_here(order)?;
+    refuse_what_needs_gantry(order)?;
     let asks = |name: &str| order.options.get(name).is_some_and(|value| !value.contains("inline-only=true"));
     for (is_used, flag) in [
         (asks("cache-imports") || !order.cache_to.is_empty(), "--cache-from and --cache-to have"),
@@ -39,7 +39,7 @@ pub async fn build(order: &BuildOrder, source: Source, mode: Mode, context: &Con
         (asks("rewrite-timestamp"), "rewrite-timestamp has"),
     ] {
         if is_used {
-            eprintln!("WARNING: {flag} no effect on a build whose files are sent");
+            eprintln!("WARNING: {flag} no effect on a build by this daemon");
         }
     }
     let logins = serde_json::to_string(&order.logins).unwrap_or_default();
@@ -74,7 +74,7 @@ pub async fn build(order: &BuildOrder, source: Source, mode: Mode, context: &Con
     Ok(Built::Image(BuiltImage { id, pushed, caches: BTreeMap::new() }))
 }
 
-fn refuse_what_needs_the_files_here(order: &BuildOrder) -> Result<()> {
+fn refuse_what_needs_gantry(order: &BuildOrder) -> Result<()> {
     let named = order.options.keys().any(|name| name.starts_with("context:"));
     let filter = order.options.get("no-cache").is_some_and(|stages| !stages.is_empty());
     for (is_used, flag) in [
@@ -87,7 +87,7 @@ fn refuse_what_needs_the_files_here(order: &BuildOrder) -> Result<()> {
     ] {
         if is_used {
             return Err(Error::invalid(format!(
-                "{flag} needs a build context in a folder, and Gantry's daemon on this machine"
+                "{flag} needs Gantry's daemon. With this one, use docker buildx build"
             )));
         }
     }
@@ -213,8 +213,8 @@ mod tests {
     fn what_only_the_own_endpoint_can_do_is_refused_by_its_flag() {
         let order =
             BuildOrder { agents: BTreeMap::from([("a".into(), "b".into())]), ..BuildOrder::default() };
-        assert!(refuse_what_needs_the_files_here(&order).unwrap_err().sentence().starts_with("--ssh needs"));
-        assert!(refuse_what_needs_the_files_here(&BuildOrder::default()).is_ok());
+        assert!(refuse_what_needs_gantry(&order).unwrap_err().sentence().starts_with("--ssh needs"));
+        assert!(refuse_what_needs_gantry(&BuildOrder::default()).is_ok());
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! A build whose files the daemon reads where they are: `POST /gantry/build`, on the daemon's own machine. A
-//! daemon that may not read them gets them as archives with the same order.
+//! daemon that can't or may not read them gets them as archives with the same order.
 
 use super::Built;
 use super::options::{Named, named_context};
 use super::pack::{Selection, pack};
 use super::progress::{BETWEEN, Progress};
+use super::source::{Recipe, Source};
 use crate::client::Call;
 use crate::client::frames::Documents;
 use crate::context::Context;
@@ -15,10 +16,10 @@ use gantry_dockerfile::ignore::Patterns;
 use rustix::fs::{Mode, OFlags};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Seek, Write};
+use std::io::{self, Cursor, Seek, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Folders that are open for the daemon, until the build has ended.
 #[derive(Default)]
@@ -42,6 +43,30 @@ impl Folders {
         let known = Folder { descriptor: folder.as_raw_fd(), device: stat.st_dev, inode: stat.st_ino, path };
         self.open.push(folder);
         Ok(known)
+    }
+
+    /// Adds the build context and the Dockerfile to an order. With `is_local`, the daemon sees the files of this machine.
+    pub fn add_source(&mut self, source: &Source, is_local: bool, order: &mut BuildOrder) -> Result<()> {
+        order.sends_files = !is_local || matches!(source, Source::Archive { .. });
+        if let Source::Remote { address, .. } | Source::RemoteFiles { address, .. } = source {
+            order.options.insert("context".to_owned(), address.clone());
+        }
+        if let Source::Folder { context: Some(folder), .. } = source {
+            order.context = Some(self.open(folder)?);
+        }
+        let name = match source {
+            Source::Folder { recipe, .. } | Source::RemoteFiles { recipe, .. } => {
+                let Recipe { text, ignored, .. } = recipe;
+                (order.dockerfile, order.dockerignore) = (text.clone(), ignored.clone());
+                Some(recipe.name())
+            }
+            Source::Archive { dockerfile, .. } | Source::Remote { dockerfile, .. } => {
+                order.context_has_dockerfile = true;
+                dockerfile.clone()
+            }
+        };
+        order.options.extend(name.map(|name| ("filename".to_owned(), name)));
+        Ok(())
     }
 
     /// Adds the contexts with a name to an order.
@@ -70,14 +95,21 @@ impl Folders {
 /// Sends an order, and shows what happens until there is a result; `None` if the daemon has no such endpoint, as Docker's.
 pub async fn build(
     order: &BuildOrder,
-    (folder, folders): (Option<&Path>, &Folders),
+    (source, folders): (&Source, &Folders),
     progress: &mut Progress,
     context: &Context,
 ) -> Result<Option<Built>> {
     let answer = match context.client.send_unversioned(Call::post("/gantry/build").json(order)).await {
         Err(Error::Daemon { status: 415, message, .. }) => {
-            let (archives, writer) = archives(order, folder, folders, &message)?;
-            let call = Call::post("/gantry/build/archive").stream(archives, "application/octet-stream");
+            let (archives, writer) = archives(order, source, folders, &message)?;
+            let rest: Box<dyn AsyncRead + Send + Sync + Unpin> = match source {
+                Source::Archive { beginning, .. } => {
+                    Box::new(Cursor::new(beginning.clone()).chain(tokio::io::stdin()))
+                }
+                _ => Box::new(tokio::io::empty()),
+            };
+            let call =
+                Call::post("/gantry/build/archive").stream(archives.chain(rest), "application/octet-stream");
             let answer = context.client.send_unversioned(call).await;
             writer.end().await?;
             answer
@@ -103,10 +135,11 @@ pub async fn build(
     }
 }
 
-/// The order as a line, each named context behind its length, and the build context. `why` is the daemon's reason to want them.
+/// The order as a line, each named context behind its length, and the build context, unless that is an archive already.
+/// `why` is the daemon's reason to want them.
 fn archives(
     order: &BuildOrder,
-    folder: Option<&Path>,
+    source: &Source,
     folders: &Folders,
     why: &str,
 ) -> Result<(impl AsyncRead + Send + Sync + 'static + use<>, Writer)> {
@@ -122,7 +155,12 @@ fn archives(
     }
     let ignored = Patterns::read(order.dockerignore.as_bytes());
     let ignored = ignored.map_err(|e| Error::invalid(format!("read .dockerignore: {e}")))?;
-    let (order, folder, named) = (order.clone(), folder.map(Path::to_owned), folders.named.clone());
+    let folder = match source {
+        Source::Archive { .. } => None,
+        Source::Folder { context, .. } => Some(context.clone()),
+        Source::Remote { .. } | Source::RemoteFiles { .. } => Some(None),
+    };
+    let (order, named) = (order.clone(), folders.named.clone());
     Ok(pipe(move |to| {
         let failed = || Error::io("send the build context");
         serde_json::to_writer(&mut *to, &order).map_err(io::Error::from).map_err(failed())?;
@@ -132,7 +170,9 @@ fn archives(
             pack(Some(path), &Selection::default(), &mut file)?;
             send_with_length(&mut file, to).map_err(failed())?;
         }
-        pack(folder.as_deref(), &Selection { ignored, ..Selection::default() }, to)
+        folder.map_or(Ok(()), |folder| {
+            pack(folder.as_deref(), &Selection { ignored, ..Selection::default() }, to)
+        })
     }))
 }
 

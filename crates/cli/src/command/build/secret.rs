@@ -1,4 +1,4 @@
-//! `--secret` and `--ssh`: values and agents that steps may use, and that stay out of the image.
+//! `--secret`: values that steps may use, and that stay out of the image.
 
 use crate::error::{Error, Result};
 use crate::syntax;
@@ -57,27 +57,6 @@ fn read(id: &str, path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).map_err(Error::io(act()))
 }
 
-/// Reads an agent: `default`, or `ID=SOCKET`. The result is its id and the absolute path of its socket.
-pub fn agent(text: &str, environment: Environment<'_>) -> Result<(String, String)> {
-    let (id, path) = text.split_once('=').unwrap_or((text, ""));
-    let id = if id.is_empty() { "default" } else { id };
-    let path = match path {
-        "" => environment("SSH_AUTH_SOCK").filter(|path| !path.is_empty()).ok_or_else(|| {
-            Error::invalid(format!("--ssh {text}: there is no SSH agent, since SSH_AUTH_SOCK is not set"))
-        })?,
-        path => path.to_owned(),
-    };
-    let act = || format!("find the SSH agent {path}");
-    let socket = Path::new(&path).canonicalize().map_err(Error::io(act()))?;
-    let kind = socket.metadata().map_err(Error::io(act()))?.file_type();
-    if !std::os::unix::fs::FileTypeExt::is_socket(&kind) {
-        return Err(Error::invalid(format!(
-            "--ssh {text}: {path} is not the socket of an agent. `ssh-add {path}` gives a key to the agent"
-        )));
-    }
-    Ok((id.to_owned(), socket.to_string_lossy().into_owned()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,21 +85,5 @@ mod tests {
         assert!(refused("src=x").contains("no id="));
         assert!(refused("id=x,colour=red").contains("colour=red"));
         assert_eq!(refused("id=x,src=/no/such"), "read secret x from /no/such: No such file or directory");
-    }
-
-    #[test]
-    fn an_agent_is_a_socket() {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("agent");
-        let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
-        let socket = socket.canonicalize().unwrap().to_string_lossy().into_owned();
-        let with_agent = |name: &str| (name == "SSH_AUTH_SOCK").then(|| socket.clone());
-        assert_eq!(agent("default", &with_agent).unwrap(), ("default".to_owned(), socket.clone()));
-        assert_eq!(
-            agent(&format!("git={socket}"), &environment).unwrap(),
-            ("git".to_owned(), socket.clone())
-        );
-        assert!(agent("default", &environment).unwrap_err().sentence().contains("SSH_AUTH_SOCK"));
-        assert!(agent("a=/etc/passwd", &environment).unwrap_err().sentence().contains("ssh-add"));
     }
 }

@@ -60,13 +60,11 @@ pub(super) struct Files {
 
 impl Files {
     /// Opens the client's folders. Status 415 tells it to send them instead.
-    pub fn open(
-        actor: &Actor,
-        caller: Option<Caller>,
-        order: &BuildOrder,
-        ignored: &Patterns,
-    ) -> Result<Files, ApiError> {
+    pub fn open(actor: &Actor, caller: Option<Caller>, order: &BuildOrder) -> Result<Files, ApiError> {
         let send = |why: &str| ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, why);
+        if order.sends_files {
+            return Err(send("the files are sent to the daemon"));
+        }
         // The daemon reads as root, also what the client could not read. And it connects to the order's agents.
         if !actor.is_unlimited() {
             return Err(send("the daemon reads folders of its machine only for administrators"));
@@ -83,7 +81,9 @@ impl Files {
             Ok((path.clone(), Arc::new(HostFolder(root))))
         });
         let failed = |error: Error| send(&error.whole());
-        let main = order.context.as_ref().map(|folder| context(folder, ignored.clone()));
+        // The recipe tells of mistakes in them, before any file is read.
+        let ignored = Patterns::read(order.dockerignore.as_bytes()).unwrap_or_default();
+        let main = order.context.as_ref().map(|folder| context(folder, ignored));
         Ok(Files {
             context: main.transpose().map_err(failed)?.unwrap_or_else(|| Arc::new(Context::empty())),
             contexts: named.collect::<Result<_>>().map_err(failed)?,

@@ -1,0 +1,119 @@
+//! `--ssh`: agents that steps may use. Key files get an agent of their own, which lasts as long as the build.
+
+use super::secret::Environment;
+use crate::error::{Error, Result};
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader};
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use tempfile::TempDir;
+
+/// Adds the keys, says so, and ends the agent when the input ends. So it does not outlive this process, however that dies.
+const HOLD: &str = r#"trap 'kill $SSH_AGENT_PID' EXIT; trap exit HUP INT TERM; ssh-add -q "$@" </dev/null && echo ready && read -r _"#;
+
+/// The agents of a build.
+#[derive(Default)]
+pub struct Agents {
+    /// The absolute paths of their sockets, by id.
+    pub sockets: BTreeMap<String, String>,
+    own: Vec<Own>,
+}
+
+impl Agents {
+    /// Reads `default`, `ID=SOCKET` and `ID=KEY[,KEY…]`.
+    pub fn of(texts: &[String], environment: Environment<'_>) -> Result<Agents> {
+        let mut agents = Agents::default();
+        for text in texts {
+            let (id, paths) = text.split_once('=').unwrap_or((text, ""));
+            let paths = match paths {
+                "" => {
+                    vec![environment("SSH_AUTH_SOCK").filter(|path| !path.is_empty()).ok_or_else(|| {
+                        Error::invalid(format!(
+                            "--ssh {text}: there is no SSH agent, since SSH_AUTH_SOCK is not set"
+                        ))
+                    })?]
+                }
+                paths => paths.split(',').map(str::to_owned).collect(),
+            };
+            let socket = agents.socket(text, &paths)?.to_string_lossy().into_owned();
+            agents.sockets.insert(if id.is_empty() { "default" } else { id }.to_owned(), socket);
+        }
+        Ok(agents)
+    }
+
+    fn socket(&mut self, text: &str, paths: &[String]) -> Result<PathBuf> {
+        let find =
+            |path: &String| Path::new(path).canonicalize().map_err(Error::io(format!("--ssh: find {path}")));
+        let paths = paths.iter().map(find).collect::<Result<Vec<_>>>()?;
+        let is_socket = |path: &PathBuf| path.metadata().is_ok_and(|found| found.file_type().is_socket());
+        match paths.as_slice() {
+            [socket] if is_socket(socket) => Ok(socket.clone()),
+            paths if paths.iter().any(is_socket) => {
+                Err(Error::invalid(format!("--ssh {text}: an id has one agent, or key files")))
+            }
+            keys => {
+                let own = Own::start(text, keys)?;
+                let socket = own.socket();
+                self.own.push(own);
+                Ok(socket)
+            }
+        }
+    }
+}
+
+/// OpenSSH's agent with some keys. It asks for a passphrase at the terminal.
+struct Own {
+    holder: Child,
+    folder: TempDir,
+}
+
+impl Own {
+    fn start(text: &str, keys: &[PathBuf]) -> Result<Own> {
+        let act = || Error::io(format!("--ssh {text}: run ssh-agent for the keys"));
+        let folder = tempfile::tempdir().map_err(act())?;
+        let mut command = Command::new("ssh-agent");
+        command.arg("-a").arg(folder.path().join("agent")).args(["sh", "-c", HOLD, "sh"]).args(keys);
+        let holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map_err(act())?;
+        let (mut own, mut line) = (Own { holder, folder }, String::new());
+        if let Some(output) = own.holder.stdout.take() {
+            BufReader::new(output).read_line(&mut line).map_err(act())?;
+        }
+        match line.as_str() {
+            "ready\n" => Ok(own),
+            // ssh-add has said why.
+            _ => Err(Error::invalid(format!("--ssh {text}: ssh-add does not take the keys"))),
+        }
+    }
+
+    fn socket(&self) -> PathBuf {
+        self.folder.path().join("agent")
+    }
+}
+
+impl Drop for Own {
+    fn drop(&mut self) {
+        // This closes its input.
+        let _ = self.holder.wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_agent_is_a_socket() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("agent");
+        let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+        let socket = socket.canonicalize().unwrap().to_string_lossy().into_owned();
+        let with_agent = |name: &str| (name == "SSH_AUTH_SOCK").then(|| socket.clone());
+        let agents = Agents::of(&["default".to_owned(), format!("git={socket}")], &with_agent).unwrap();
+        assert_eq!(agents.sockets, ["default", "git"].map(|id| (id.to_owned(), socket.clone())).into());
+        let refused = |text: &str| Agents::of(&[text.to_owned()], &|_| None).err().unwrap().sentence();
+        assert!(refused("default").contains("SSH_AUTH_SOCK"));
+        assert!(refused(&format!("a={socket},/etc/passwd")).contains("one agent, or key files"));
+        assert_eq!(refused("a=/no/such"), "--ssh: find /no/such: No such file or directory");
+    }
+}
