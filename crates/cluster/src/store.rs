@@ -17,6 +17,7 @@ use crate::etcd::Etcd;
 use crate::raft::store::Embedded;
 use crate::rpc::dial::Dialer;
 use gantry_model::id::NodeId;
+use gantry_model::node::NodeRole;
 use gantry_planner::change::{Change, Refusal, Refused};
 use gantry_planner::{ObjectRef, State, clock};
 use jiff::{SignedDuration, Timestamp};
@@ -151,7 +152,12 @@ impl Seed {
     /// an old state is restored.
     pub fn next(state: &State, members: Members, present: u64) -> Self {
         let now = Timestamp::now().as_millisecond().unsigned_abs();
-        Self::new(state, members, now.max(state.index().max(present).max(moved_to(state)) + 1))
+        let earliest = now.max(state.index().max(present).max(moved_to(state)) + 1);
+        // Two managers may each begin one alone, in the same millisecond. Each has its own remainder, so the numbers differ.
+        let managers = || state.nodes().iter().filter(|node| node.spec.role == NodeRole::Manager);
+        let rank = managers().filter(|node| members.keys().all(|member| node.id < *member)).count();
+        let generation = earliest.next_multiple_of(managers().count().max(1) as u64) + rank as u64;
+        Self::new(state, members, generation)
     }
 
     /// The beginning of the generation with this number.
@@ -164,7 +170,7 @@ impl Seed {
 }
 
 /// The generation to which a state was last moved; 0 if it never was.
-fn moved_to(state: &State) -> u64 {
+pub fn moved_to(state: &State) -> u64 {
     state.cluster().and_then(|record| record.secrets.other.get(MOVED_TO)?.parse().ok()).unwrap_or(0)
 }
 

@@ -319,6 +319,7 @@ impl Cluster {
         let (layout, saved) = (self.shared.layout.clone(), settings.clone());
         let changed = blocking(move || change().and_then(|()| layout.save(&saved))).await;
         // Even if the change failed, the node starts again with its old state.
+        let settings = if changed.is_ok() { settings } else { node.settings() };
         let started = self.start_unlocked(settings, node.vault().clone()).await;
         started.inspect_err(|error| self.keep_trying(None, error.clone()))?;
         changed?;

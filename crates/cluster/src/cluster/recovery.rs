@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 /// A backup begins with this, the name of its key and a line feed. The rest is sealed.
 const MAGIC: &str = "gantry swarm backup ";
 const SEALED: &str = "the backup";
+const FOLLOWS: &str = "it drops its own state and follows. If it is gone for good, demote and remove it.";
 
 /// What a repair or a restore does, or has done.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -108,10 +109,7 @@ async fn supersede(old: &Manager, generation: u64) {
 
 /// What becomes of a manager that takes no part in a recovery.
 fn absent(name: &str) -> String {
-    format!(
-        "Manager {name} does not answer. If it comes back, it drops its own state and follows. If it is gone for good, demote \
-         and remove it."
-    )
+    format!("Manager {name} does not answer. If it comes back, {FOLLOWS}")
 }
 
 impl Cluster {

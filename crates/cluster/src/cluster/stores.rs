@@ -60,7 +60,7 @@ impl StoreInfo {
 
 async fn survey(manager: &Manager) -> Result<StoreInfo> {
     let (store, state) = (manager.store.description(), manager.store.read());
-    let mut members = manager.store.members();
+    let mut members = manager.fellows();
     if members.is_empty() {
         members.push(crate::RemoteManager { node_id: manager.store.id().clone(), addr: String::new() });
     }
@@ -100,6 +100,12 @@ impl Cluster {
         survey(&self.any_manager()?).await
     }
 
+    /// How many managers must work so that the store takes writes; `None` with etcd, where any one can.
+    pub fn majority(&self) -> Option<usize> {
+        let store = self.any_manager().ok()?.store;
+        store.embedded().map(|_| store.voters().len() / 2 + 1)
+    }
+
     /// The key that opens backups and the state in etcd.
     pub fn store_key(&self) -> Result<String> {
         let store = self.any_manager()?.store;
@@ -113,6 +119,7 @@ impl Cluster {
         let manager = self.shared_manager()?;
         let old = manager.store.description().clone();
         let wanted = if to.is_embedded() { EMBEDDED.to_owned() } else { to.url.clone() };
+        let movers = manager.store.voters();
         let outcome = manager.write(Request::MoveStore { to, dry_run }).await;
         drop(manager);
         let has_moved = |store: &StoreInfo| store.generation > old.generation;
@@ -121,7 +128,10 @@ impl Cluster {
             Ok(_) => {}
             // The leader starts again after a move, and that may cut off its answer.
             Err(error) if !dry_run && matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Internal) => {
-                let message = format!("{error}. `gantry swarm store inspect` says where the state is");
+                let message = format!(
+                    "{}. `gantry swarm store inspect` says where the state is",
+                    error.message.trim_end_matches('.')
+                );
                 let store =
                     self.await_store(DOUBT, has_moved).await.map_err(|_| Error { message, ..error })?;
                 if store.url != wanted {
@@ -133,11 +143,12 @@ impl Cluster {
             }
             Err(error) => return Err(error),
         }
+        let is_late = |manager: &&ManagerInfo| movers.contains(&manager.node_id) && !manager.error.is_empty();
         let is_done = |store: &StoreInfo| {
-            has_moved(store) && store.works() && store.managers.iter().all(|manager| manager.error.is_empty())
+            has_moved(store) && store.works() && !store.managers.iter().any(|manager| is_late(&manager))
         };
         let store = self.await_store(SWITCH, is_done).await.map_err(|store| {
-            let late = store.managers.iter().filter(|manager| !manager.error.is_empty());
+            let late = store.managers.iter().filter(is_late);
             let late: String =
                 late.map(|manager| format!("; {}: {}", manager.hostname, manager.error)).collect();
             Error::unavailable(format!("the state has moved, but not all managers work with it yet{late}"))

@@ -77,6 +77,11 @@ pub struct Overview {
 }
 
 impl Overview {
+    /// Whether a repair or a restore has replaced the generation.
+    pub fn is_superseded(&self) -> bool {
+        self.notes.iter().any(|(note, _)| *note == Note::Successor)
+    }
+
     /// A manager that runs, if there is one.
     pub fn present(&self) -> Option<&NodeId> {
         self.notes.iter().find_map(|(note, _)| if let Note::Present(id) = note { Some(id) } else { None })

@@ -71,13 +71,20 @@ async fn reconcile(manager: &Manager, listed: &mut BTreeSet<NodeId>) {
     let state = manager.store.read();
     listed.extend(voters.iter().cloned());
     for node in listed.iter().filter_map(|id| state.node(id)) {
-        let wanted = voters.contains(&node.id).then(|| ManagerStatus {
+        let is_voter = voters.contains(&node.id);
+        let addr = match is_voter {
+            true => members.get(&node.id),
+            // A repair or a restore has left it behind. It may lead a generation of its own, so its address must stay known.
+            false if node.spec.role == NodeRole::Manager => node.manager_status.as_ref().map(|it| &it.addr),
+            false => None,
+        };
+        let wanted = addr.map(|addr| ManagerStatus {
             leader: node.id == *manager.store.id(),
-            reachability: Some(match reachable.contains(&node.id) {
+            reachability: Some(match is_voter && reachable.contains(&node.id) {
                 true => Reachability::Reachable,
                 false => Reachability::Unreachable,
             }),
-            addr: members.get(&node.id).cloned().unwrap_or_default(),
+            addr: addr.clone(),
         });
         if node.manager_status == wanted {
             continue;

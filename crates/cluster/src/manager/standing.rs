@@ -8,7 +8,9 @@ use crate::rpc::status::error_of;
 use crate::store::Knowledge;
 use crate::store::shelf::Description;
 use futures_util::stream::{FuturesUnordered, Stream};
+use gantry_model::node::{Node, NodeRole};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a manager may take to answer.
@@ -37,6 +39,21 @@ impl Manager {
             leads: store.leads(),
             trouble: store.stopped().or_else(|| store.trouble()),
         }
+    }
+
+    /// The store's members, and the managers that were members before a repair or a restore and have not followed yet.
+    pub fn fellows(&self) -> Vec<RemoteManager> {
+        let (members, state) = (self.store.members(), self.store.read());
+        let is_left_behind = |node: &&Arc<Node>| {
+            node.spec.role == NodeRole::Manager && members.iter().all(|member| member.node_id != node.id)
+        };
+        let left_behind: Vec<_> = (state.nodes().iter().filter(is_left_behind))
+            .filter_map(|node| {
+                let addr = node.manager_status.as_ref()?.addr.clone();
+                Some(RemoteManager { node_id: node.id.clone(), addr })
+            })
+            .collect();
+        [members, left_behind].concat()
     }
 
     /// Where these managers stand, in the order of their answers.

@@ -2,6 +2,7 @@
 //! another manager. A new manager learns its store in the same way.
 
 use super::Node;
+use crate::config::RemoteManager;
 use crate::manager::Manager;
 use crate::store::blocking;
 use crate::store::shelf::Description;
@@ -17,7 +18,7 @@ const ASK: Duration = Duration::from_secs(1);
 
 /// Sends each store that is of a later generation than that of the node's manager.
 pub async fn search(node: &Node, found: watch::Sender<Description>) {
-    let mut asked = None;
+    let (mut asked, mut guide) = (None, None);
     loop {
         let Some(manager) = node.manager() else {
             // What was found for an earlier time as manager is outdated.
@@ -26,20 +27,27 @@ pub async fn search(node: &Node, found: watch::Sender<Description>) {
             continue;
         };
         let mut successor = prepared(&manager).await;
-        if successor.is_none()
-            && is_amiss(node, &manager)
-            && asked.is_none_or(|at: Instant| at.elapsed() > ASK)
-        {
-            let known = node.shared.calls.managers().into_iter().chain(manager.store.members());
-            let others: BTreeSet<_> = known.filter(|other| !other.node_id.is_empty()).collect();
-            asked = Some(Instant::now()).filter(|_| !others.is_empty());
+        let is_due = successor.is_none() && asked.is_none_or(|at: Instant| at.elapsed() > ASK);
+        if is_due && (manager.store.leads() || is_astray(node, &manager)) {
+            let others = suspects(node, &manager);
+            asked = Some(Instant::now()).filter(|_| !others.is_empty() || manager.store.leads());
             let own = manager.store.description().generation;
-            let newer = manager.standings(others).filter_map(|(_, standing)| {
+            let newer = manager.standings(others).filter_map(|(other, standing)| {
                 std::future::ready(
-                    standing.ok().map(|standing| standing.store).filter(|store| store.generation > own),
+                    standing.ok().filter(|it| it.store.generation > own).map(|it| (other, it.store)),
                 )
             });
-            successor = std::pin::pin!(newer).next().await;
+            if let Some((other, store)) = std::pin::pin!(newer).next().await {
+                (guide, successor) = (Some(other), Some(store));
+            }
+        }
+        // A manager that has gone on alone knows only itself. It needs the other one until that has let it in.
+        let is_behind =
+            successor.is_some() || manager.store.description().generation < found.borrow().generation;
+        guide = guide.filter(|_| is_behind || is_astray(node, &manager));
+        let known = node.shared.calls.managers();
+        if let Some(guide) = guide.clone().filter(|guide| !known.contains(guide)) {
+            node.shared.calls.learn([known, vec![guide]].concat());
         }
         if let Some(successor) = successor.filter(|successor| *successor != *found.borrow()) {
             found.send_replace(successor);
@@ -53,8 +61,16 @@ async fn prepared(manager: &Manager) -> Option<Description> {
     blocking(move || shelf.prepared(generation)).await.ok()?
 }
 
-/// A leader that misses a member asks, too. That member may have been repaired while the others were away.
-fn is_amiss(node: &Node, manager: &Manager) -> bool {
-    let store = &manager.store;
-    store.leader().is_none() || !node.is_member() || (store.leads() && store.reachable() != store.voters())
+fn is_astray(node: &Node, manager: &Manager) -> bool {
+    manager.store.leader().is_none() || !node.is_member()
+}
+
+/// The managers that may have a later generation. A leader asks those that it misses: they may have been repaired or restored
+/// without it.
+fn suspects(node: &Node, manager: &Manager) -> BTreeSet<RemoteManager> {
+    let (is_astray, reachable) = (is_astray(node, manager), manager.store.reachable());
+    let known = node.shared.calls.managers().into_iter().chain(manager.fellows());
+    known
+        .filter(|other| !other.node_id.is_empty() && (is_astray || !reachable.contains(&other.node_id)))
+        .collect()
 }

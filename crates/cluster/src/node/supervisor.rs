@@ -63,6 +63,8 @@ async fn follow(node: &Node, successor: Description) -> Result<()> {
     let is_behind = |manager: &Manager| manager.store.description().generation < successor.generation;
     let Some(manager) = node.manager().filter(is_behind) else { return Ok(()) };
     let (shelf, news) = (manager.shelf.clone(), format!("this manager's store is {} now", successor.url()));
+    // The new store may be empty, and name nobody to ask.
+    remember(node).await?;
     blocking(move || shelf.switch(&successor)).await?;
     manager.shutdown().await;
     begin_manager(node, &news).await

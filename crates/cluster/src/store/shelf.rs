@@ -117,8 +117,13 @@ impl Shelf {
         Ok(present)
     }
 
-    /// Makes a store the present one.
+    /// Makes a store the present one. There is no way back to an earlier generation.
     pub fn switch(&self, store: &Description) -> Result<()> {
+        if self.load(&self.root)?.is_some_and(|present| present.generation > store.generation) {
+            return Err(Error::precondition(
+                "another manager has repaired or restored the swarm meanwhile, and this one follows it",
+            ));
+        }
         self.save(&self.root, store)
     }
 
@@ -136,7 +141,9 @@ impl Shelf {
         let (shelf, store, seed) = (self.clone(), store.clone(), seed.clone());
         blocking(move || {
             let present = shelf.load(&shelf.root)?.unwrap_or_default().generation;
-            remove_folders(&shelf.root, |generation| generation != present)?;
+            remove_folders(&shelf.root, |generation| {
+                generation != present && generation <= store.generation
+            })?;
             let folder = shelf.folder(store.generation);
             files::make_folder(&folder).map_err(|e| Error::trouble("prepare the folder of the store", &e))?;
             let expected = digest(&seed.state)?;

@@ -4,6 +4,7 @@ use crate::lab::etcd::MEMBERS;
 use crate::lab::{LONG, Machine, new_etcd, service, spec_of, until};
 use crate::{all_have, configs, refuses, three_on, undisturbed, write, written};
 use gantry_cluster::{LocalNodeState, Recovery, RepairRequest, RestoreRequest, StoreSpec};
+use gantry_model::node::Reachability;
 
 fn says(recovery: &Recovery, words: &str) {
     assert!(
@@ -42,6 +43,12 @@ async fn a_lost_majority_is_repaired_and_follows_when_it_comes_back() {
     write(&machines[2]).await.expect_err("a plan changes nothing");
     assert_eq!(machines[2].cluster.repair(RepairRequest::default()).await, Ok(plan));
     let after = write(&machines[2]).await.expect("the next write");
+    until("the absent managers are shown as such", LONG, || async {
+        let statuses = machines[2].cluster.known_nodes().into_iter().filter_map(|node| node.manager_status);
+        statuses.filter(|status| status.reachability == Some(Reachability::Unreachable)).count() == 2
+    })
+    .await;
+    assert_eq!(machines[2].cluster.store().await.expect("inspect").managers.len(), 3);
     // These two are a majority of the old store.
     machines[0].start().await;
     machines[1].start().await;
@@ -159,4 +166,73 @@ async fn etcd_and_the_key_are_enough_when_all_managers_are_lost() {
     })
     .await;
     all_have(&[new], [name]).await;
+}
+
+async fn two_restores_end_in_one_swarm(store: StoreSpec) {
+    let machines = three_on(store).await;
+    for round in 0..3 {
+        let kept = written(&machines[0]).await;
+        let backup = machines[0].cluster.backup().await.expect("backup");
+        let restore = |at: usize| machines[at % 3].cluster.restore(RestoreRequest::default(), backup.clone());
+        let (first, second) = tokio::join!(restore(round), restore(round + 1));
+        assert!(first.is_ok() || second.is_ok(), "{first:?} {second:?}");
+        for machine in &machines {
+            until(&format!("{} is one of three in round {round}", machine.name), LONG * 2, || async {
+                let store = machine.cluster.store().await.unwrap_or_default();
+                let is_whole = store.works() && store.managers.iter().all(|it| it.error.is_empty());
+                is_whole && machine.cluster.info().remote_managers.len() == 3
+            })
+            .await;
+        }
+        all_have(&machines, [kept]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_restores_of_the_embedded_store_end_in_one_swarm() {
+    two_restores_end_in_one_swarm(StoreSpec::default()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_restores_of_etcd_end_in_one_swarm() {
+    let etcd = new_etcd(&[]);
+    two_restores_end_in_one_swarm(spec_of(&etcd)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_managers_that_were_each_repaired_alone_unite() {
+    let mut machines = three_on(StoreSpec::default()).await;
+    machines[0].stop().await;
+    machines[1].stop().await;
+    let mut last = String::new();
+    for at in [2, 1] {
+        until("it is repaired", LONG, || async {
+            machines[at].cluster.repair(RepairRequest::default()).await.is_ok()
+        })
+        .await;
+        last = written(&machines[at]).await;
+        machines[at].stop().await;
+        machines[3 - at].start().await;
+    }
+    machines[1].start().await;
+    until("both are members", LONG * 2, || async { machines[1].cluster.info().remote_managers.len() == 2 })
+        .await;
+    all_have(&machines[1..], [last]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_etcd_that_the_swarm_has_left_is_known_to_be_outdated() {
+    let (etcd, one) = (new_etcd(&[]), Machine::new("one").await);
+    one.found_on(spec_of(&etcd)).await.expect("init");
+    let elsewhere = RestoreRequest { store: Some(StoreSpec::default()), ..RestoreRequest::default() };
+    one.cluster.restore(elsewhere, one.cluster.backup().await.expect("backup")).await.expect("restore");
+    let (key, new) = (one.cluster.store_key().expect("key"), Machine::new("new").await);
+    let (from, advertise_addr) = (Some(spec_of(&etcd)), new.addr.clone());
+    let request = RestoreRequest { key, from, advertise_addr, dry_run: true, ..RestoreRequest::default() };
+    let plan = || new.cluster.restore(request.clone(), Vec::new());
+    until("the old lease has ended", LONG, || async { plan().await.is_ok() }).await;
+    let plan = plan().await.expect("a plan");
+    assert!(plan.may_lose);
+    says(&plan, "has gone on in another store");
+    says(&plan, "If one still runs, there are two swarms");
 }

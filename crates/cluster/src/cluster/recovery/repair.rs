@@ -80,7 +80,7 @@ async fn newer_in_etcd(manager: &Manager, place: &Description) -> Option<State> 
 impl Roll {
     async fn call(manager: &Manager) -> Self {
         let mut roll = Self { present: Vec::new(), absent: Vec::new() };
-        let mut answers: Vec<_> = manager.standings(manager.store.members()).collect().await;
+        let mut answers: Vec<_> = manager.standings(manager.fellows()).collect().await;
         answers.sort_by_key(|(other, _)| manager.name_of(other));
         for (other, standing) in answers {
             match standing {
@@ -93,7 +93,9 @@ impl Roll {
 
     /// Refuses a repair that is not needed, or that would lose more here than elsewhere.
     fn check(&self, manager: &Manager) -> Result<()> {
-        if let Some((leader, _)) = self.present.iter().find(|(_, it)| it.leads && it.trouble.is_none()) {
+        let generation = manager.store.description().generation;
+        let works = |it: &Standing| it.leads && it.trouble.is_none() && it.store.generation >= generation;
+        if let Some((leader, _)) = self.present.iter().find(|(_, it)| works(it)) {
             return Err(Error::precondition(format!(
                 "the swarm needs no repair: manager {} leads it. `gantry swarm store inspect` shows each manager",
                 manager.name_of(leader)

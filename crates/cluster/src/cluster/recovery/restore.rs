@@ -1,6 +1,6 @@
 //! A restore: the cluster goes on with the state of a backup, or with that in an etcd whose managers are all lost.
 
-use super::{Backup, Recovery, absent, seconds, summary};
+use super::{Backup, FOLLOWS, Recovery, absent, seconds, summary};
 use crate::cluster::lifecycle::{Addresses, first_identity, wait_joined};
 use crate::cluster::{Cluster, Slot};
 use crate::error::{Error, Result};
@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::store::key::StoreKey;
 use crate::store::shelf::Description;
 use crate::store::spec::StoreSpec;
-use crate::store::{Seed, blocking};
+use crate::store::{Seed, blocking, moved_to};
 use gantry_model::id::NodeId;
 use gantry_model::node::{self, Availability, NodeRole};
 use gantry_model::service::Version;
@@ -22,6 +22,7 @@ use serde::Deserialize;
 
 /// So many names are told in one sentence.
 const NAMES: usize = 10;
+const LOSS: &str = "All later changes are lost, their tasks are stopped, and jobs may run again.";
 
 /// The request to restore a cluster.
 #[derive(Clone, Default, Deserialize)]
@@ -66,7 +67,7 @@ impl Cluster {
                 "this node manages another swarm than that of the store key: check the key, or restore on a node outside any swarm",
             ));
         }
-        let (mut state, source) = read(&request, backup, &key).await?;
+        let Source { mut state, name: source, .. } = read(&request, backup, &key).await?;
         drop(manager.catch_up().await);
         let present = manager.store.newest();
         let mut notes = vec![format!("{source} has {}.", summary(&state))];
@@ -101,7 +102,7 @@ impl Cluster {
         let key = StoreKey::parse(&request.key)?;
         let addresses =
             Addresses::new(&request.listen_addr, &request.advertise_addr, &request.data_path_addr)?;
-        let (mut state, source) = read(&request, backup, &key).await?;
+        let Source { mut state, name: source, is_outdated } = read(&request, backup, &key).await?;
         let from = request
             .from
             .as_ref()
@@ -115,21 +116,18 @@ impl Cluster {
             earlier.extend(abandoned(access).await?);
         }
         let mut notes = vec![format!("{source} has {}.", summary(&state))];
-        let may_lose = request.from.is_none();
-        notes.extend(
-            may_lose.then(|| {
-                "All later changes are lost, their tasks are stopped, and jobs may run again.".into()
-            }),
-        );
+        let may_lose = is_outdated || request.from.is_none();
+        notes.push(match (&request.from, is_outdated) {
+            (None, _) => LOSS.to_owned(),
+            (_, true) => format!("The swarm has gone on in another store since then. {LOSS}"),
+            _ => {
+                "Nothing is lost, unless the swarm was repaired into another store while this etcd was away."
+                    .into()
+            }
+        });
         let hostname = self.shared.config.executor.describe().await.hostname;
-        let (id, role) = take_a_place(&mut state, &addresses.advertise, &hostname)?;
-        notes.push(role);
-        let others = state
-            .nodes()
-            .sorted()
-            .into_iter()
-            .filter(|node| node.spec.role == NodeRole::Manager && node.id != id);
-        notes.extend(others.map(|node| absent(&node.description.hostname)));
+        let (id, place_notes) = take_a_place(&mut state, &addresses.advertise, &hostname)?;
+        notes.extend(place_notes);
         let recovery = Recovery { url: place.url().to_owned(), may_lose, notes };
         if !request.dry_run {
             self.enter_with(&state, &id, addresses, place).await?;
@@ -179,19 +177,31 @@ impl Cluster {
     }
 }
 
-/// The state to go on with, and how people know where it comes from.
-async fn read(request: &RestoreRequest, backup: Vec<u8>, key: &StoreKey) -> Result<(State, String)> {
+/// The state to go on with.
+struct Source {
+    state: State,
+    /// How people know where it comes from.
+    name: String,
+    /// It is known that a later generation has replaced it.
+    is_outdated: bool,
+}
+
+async fn read(request: &RestoreRequest, backup: Vec<u8>, key: &StoreKey) -> Result<Source> {
     let key = key.clone();
     let Some(from) = &request.from else {
         let Backup { made_at, state } = blocking(move || Backup::read(&backup, &key)).await?;
-        return Ok((state, format!("The backup of {}", seconds(made_at))));
+        return Ok(Source { state, name: format!("The backup of {}", seconds(made_at)), is_outdated: false });
     };
     let access =
         Description::asked(from, key)?.etcd.ok_or_else(|| Error::invalid("only an etcd can be read"))?;
     let tree = abandoned(&access).await?;
     let tree =
         tree.ok_or_else(|| Error::invalid(format!("{} has no swarm with this store key", from.url)))?;
-    Ok((State::clone(&tree.load().await?.state), from.url.clone()))
+    let overview = tree.overview().await?;
+    let state = State::clone(&tree.load_at(&overview).await?.state);
+    // A generation's number is above all indexes of those before it.
+    let is_outdated = overview.is_superseded() || moved_to(&state) > state.index();
+    Ok(Source { state, name: from.url.clone(), is_outdated })
 }
 
 /// The swarm's last generation in an etcd, if it has one there. It must have no manager: two swarms would be one too many.
@@ -263,29 +273,44 @@ fn compare<T: Keyed>(
     sentences.into_iter().flatten().collect()
 }
 
-/// Chooses who this node is in the state. The other nodes trust a manager only under the id that they know for its address.
-fn take_a_place(state: &mut State, advertise: &str, hostname: &str) -> Result<(NodeId, String)> {
-    let managers = || {
-        let managers = state.nodes().sorted().into_iter().filter(|node| node.spec.role == NodeRole::Manager);
-        managers.filter_map(|node| Some((node, node.manager_status.as_ref()?.addr.as_str())))
+/// Chooses who this node is in the state, and says what becomes of the others. They trust a manager only under the id that they
+/// know for its address.
+fn take_a_place(state: &mut State, advertise: &str, hostname: &str) -> Result<(NodeId, Vec<String>)> {
+    let managers = state.nodes().sorted().into_iter().filter(|node| node.spec.role == NodeRole::Manager);
+    let managers: Vec<node::Node> = managers.map(|node| node::Node::clone(node)).collect();
+    let addr = |node: &node::Node| node.manager_status.as_ref().map(|status| status.addr.clone());
+    if let Some(own) = managers.iter().find(|node| addr(node).is_some_and(|addr| addr == advertise)) {
+        let name = &own.description.hostname;
+        let place = format!("This node takes the place of manager {name}. The other nodes find it.");
+        let others = managers.iter().filter(|node| node.id != own.id).map(|node| {
+            let name = &node.description.hostname;
+            format!("Manager {name} is not asked. If it runs or comes back, {FOLLOWS}")
+        });
+        return Ok((own.id.clone(), [place].into_iter().chain(others).collect()));
+    }
+    let known: Vec<String> = managers.iter().filter_map(addr).collect();
+    let notes = vec![
+        format!(
+            "The other nodes look for managers at {}, and this node is at {advertise}. They have to leave and join again.",
+            known.join(", ")
+        ),
+        "The managers there are not asked, and do not follow. If one still runs, there are two swarms."
+            .into(),
+    ];
+    let namesake =
+        managers.iter().find(|node| node.description.hostname == hostname).map(|node| node.id.clone());
+    // Nor does this swarm follow theirs.
+    let forget = |node| Change::force(Object::Node(Box::new(node::Node { manager_status: None, ..node })));
+    let mut changes: Vec<Change> = managers.into_iter().map(forget).collect();
+    let id = match namesake {
+        Some(id) => id,
+        None => {
+            let id = NodeId::from_random(crate::control::random()?);
+            let node = new_node(id.clone(), NodeRole::Manager, Availability::Active);
+            changes.push(Change::create(Object::Node(Box::new(node))));
+            id
+        }
     };
-    if let Some((node, _)) = managers().find(|(_, addr)| *addr == advertise) {
-        let name = &node.description.hostname;
-        return Ok((
-            node.id.clone(),
-            format!("This node takes the place of manager {name}. The other nodes find it."),
-        ));
-    }
-    let known: Vec<&str> = managers().map(|(_, addr)| addr).collect();
-    let note = format!(
-        "The other nodes look for managers at {}, and this node is at {advertise}. They have to leave and join again.",
-        known.join(", ")
-    );
-    if let Some((node, _)) = managers().find(|(node, _)| node.description.hostname == hostname) {
-        return Ok((node.id.clone(), note));
-    }
-    let id = NodeId::from_random(crate::control::random()?);
-    let node = new_node(id.clone(), NodeRole::Manager, Availability::Active);
-    apply(state, &[Change::create(Object::Node(Box::new(node)))])?;
-    Ok((id, note))
+    apply(state, &changes)?;
+    Ok((id, notes))
 }
