@@ -6,6 +6,10 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let keep = std::env::args().any(|a| a == "--keep");
+    if std::env::args().skip(1).any(|a| a != "--keep") || std::env::var_os("GANTRY").is_none() {
+        eprintln!("Usage: cargo xtask demo [--keep]");
+        return ExitCode::FAILURE;
+    }
     match show(keep) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

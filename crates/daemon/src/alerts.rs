@@ -132,6 +132,10 @@ impl Alerts {
         let mut next = BTreeMap::new();
         for mut alert in found {
             let key = (alert.rule.clone(), alert.about.clone());
+            // Two nodes may have one name.
+            if next.contains_key(&key) {
+                continue;
+            }
             let old = known.remove(&key);
             alert.since = old.as_ref().map_or(now, |old| old.since);
             if alert.is_due(now) && old.is_none_or(|old| !old.is_due(before)) {
@@ -180,7 +184,7 @@ mod tests {
     fn an_alert_is_told_once_and_only_if_it_lasts() {
         let alerts = Alerts::default();
         let at = |second: i64| Timestamp::from_second(second).unwrap();
-        let short = || vec![Alert::new("Short", Severity::Warning, "web").after(10)];
+        let short = || vec![Alert::new("Short", Severity::Warning, "web").after(10); 2];
         assert_eq!(alerts.update(short(), at(100), at(95)), News::default());
         assert_eq!(alerts.update(short(), at(105), at(100)), News::default());
         let begun = alerts.update(short(), at(110), at(105)).begun;

@@ -28,7 +28,7 @@ pub fn look(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
     let nodes = daemon.cluster.known_nodes();
     let Some(state) = daemon.cluster.known_state() else { return Vec::new() };
     let now = Timestamp::now();
-    let mut alerts = managers(&nodes);
+    let mut alerts = managers(&nodes, daemon.cluster.majority(), &daemon.cluster.info().error);
     // A manager without a leader knows nothing new about the others.
     if alerts.iter().all(|alert| alert.rule != "NoLeader") {
         alerts.extend(nodes.iter().filter_map(lost));
@@ -63,7 +63,8 @@ fn name(node: &Node) -> &str {
     &node.description.hostname
 }
 
-fn managers(nodes: &[Node]) -> Vec<Alert> {
+/// Without a `majority` the store is an etcd. `trouble` is what the store waits for.
+fn managers(nodes: &[Node], majority: Option<usize>, trouble: &str) -> Vec<Alert> {
     let all: Vec<&Node> = nodes.iter().filter(|node| node.manager_status.is_some()).collect();
     let status = |node: &Node| node.manager_status.clone().unwrap_or_default();
     let silent: Vec<&str> = all
@@ -71,22 +72,32 @@ fn managers(nodes: &[Node]) -> Vec<Alert> {
         .filter(|node| status(node).reachability == Some(Reachability::Unreachable))
         .map(|node| name(node))
         .collect();
-    let majority = all.len() / 2 + 1;
     if !all.is_empty() && !all.iter().any(|node| status(node).leader) {
-        let summary = format!(
-            "The managers have no leader: of {} at least {majority} must reach one another. Containers run on, but nothing can be changed.",
-            all.len()
-        );
-        let advice = "Start the other managers again. If they are lost for ever: `gantry swarm init --force-new-cluster`";
+        let (why, remedy) = match majority {
+            Some(majority) => (
+                format!("of {} at least {majority} must reach one another", all.len()),
+                "Start the other managers again. If they are lost for ever: `gantry swarm repair`",
+            ),
+            None => (
+                format!(
+                    "none holds the lease in etcd{}{trouble}",
+                    if trouble.is_empty() { "" } else { ": " }
+                ),
+                "Look at etcd, and at what each manager says of it: `gantry swarm store inspect`",
+            ),
+        };
+        let why = why.trim_end_matches('.');
+        let summary =
+            format!("The managers have no leader: {why}. Containers run on, but nothing can be changed.");
         return vec![
-            Alert::new("NoLeader", Severity::Critical, "managers").summary(summary).advice(advice).after(10),
+            Alert::new("NoLeader", Severity::Critical, "managers").summary(summary).advice(remedy).after(10),
         ];
     }
     if silent.is_empty() {
         return Vec::new();
     }
     let left = all.len() - silent.len();
-    let more = match left.saturating_sub(majority) {
+    let more = match left.saturating_sub(majority.unwrap_or(1)) {
         0 => "If one more is lost, nothing can be changed".to_owned(),
         more => format!("{more} more may be lost until nothing can be changed"),
     };

@@ -1,6 +1,6 @@
 //! `gantry swarm repair`
 
-use super::store::Access;
+use super::store::{Access, in_doubt};
 use crate::client::Call;
 use crate::command::prompt;
 use crate::context::Context;
@@ -46,7 +46,7 @@ impl Consent {
         if !self.force && !prompt::confirmed("Are you sure you want to continue?")? {
             return Err(Error::invalid("nothing was changed; --force goes on without a question"));
         }
-        context.client.act(call(false)).await?;
+        context.client.act(call(false)).await.map_err(in_doubt)?;
         table::line(&format!("\nThe swarm is {done}. This manager leads it."));
         Ok(())
     }

@@ -86,6 +86,13 @@ impl Access {
     }
 }
 
+/// A daemon that dies before its answer may have changed the store, or not.
+pub fn in_doubt(error: Error) -> Error {
+    let Error::Http { source, .. } = error else { return error };
+    let act = "the outcome is not known, and `gantry swarm store inspect` says which store the swarm has: the daemon did not answer";
+    Error::Http { act: act.into(), source }
+}
+
 /// Tells people to keep the store key.
 pub const KEEP_THE_KEY: &str = "Keep the output of `gantry swarm store key` in a password manager. If all managers are lost,\n\
 nothing else opens";
@@ -110,7 +117,7 @@ impl Store {
             }
             Store::Move { store, dry_run, access } => {
                 let call = Call::post("/gantry/store/move").query(Query::new().flag("dryRun", dry_run));
-                let now: Value = client.json(call.json(&access.to(&store)?)).await?;
+                let now: Value = client.json(call.json(&access.to(&store)?)).await.map_err(in_doubt)?;
                 if dry_run {
                     table::line(&format!("Every manager can use {store}. Nothing was moved."));
                     return Ok(());
