@@ -9,6 +9,7 @@ use acceptance::random::Random;
 use acceptance::suite::Case;
 use acceptance::wait;
 use rustix::process::{Pid, Signal, kill_process};
+use std::os::unix::fs::FileExt;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -20,6 +21,10 @@ pub const CASES: &[Case<Bench>] = &[
     ("a_registry_that_stalls_holds_nobody", a_registry_that_stalls_holds_nobody),
     ("a_step_that_forks_without_end_is_killed", a_step_that_forks_without_end_is_killed),
     ("a_dockerfile_of_ten_megabytes_harms_nobody", a_dockerfile_of_ten_megabytes_harms_nobody),
+    (
+        "a_context_that_changes_while_it_is_copied_is_an_error",
+        a_context_that_changes_while_it_is_copied_is_an_error,
+    ),
 ];
 
 const SOON: Duration = Duration::from_secs(10);
@@ -138,4 +143,26 @@ fn a_dockerfile_of_ten_megabytes_harms_nobody(bench: &Bench) {
     let many = format!("FROM {IMAGE}\n{}", "RUN true\n".repeat(1_100_000));
     let answer = Project::new(&many).try_build(&bench.docker(), "");
     assert!(answer.code != 0 && answer.err.contains("at most 50000 instructions"), "{:.2000}", answer.err);
+}
+
+fn a_context_that_changes_while_it_is_copied_is_an_error(bench: &Bench) {
+    let project =
+        Project::new(&format!("FROM {IMAGE}\nCOPY . /app\nRUN echo begins with $(head -c 9 /app/log)\n"))
+            .with("log", &"x".repeat(32 << 20));
+    let log = std::fs::File::options().write(true).open(project.path().join("log"));
+    let log = log.unwrap_or_else(|e| panic!("open the log: {e}"));
+    let write = |number: u32| {
+        log.write_all_at(format!("{number:09}").as_bytes(), 0)
+            .unwrap_or_else(|e| panic!("write the log: {e}"));
+    };
+    let gantry = bench.gantry();
+    let answer = std::thread::scope(|scope| {
+        let build = scope.spawn(|| project.try_build(&gantry, ""));
+        (1..).take_while(|_| !build.is_finished()).for_each(write);
+        build.join().unwrap_or_else(|_| panic!("the build has panicked"))
+    });
+    assert!(answer.code != 0 && answer.err.contains("context changed while it was copied"), "{}", answer.err);
+    write(0);
+    let progress = project.build(&gantry, "");
+    assert!(progress.contains("begins with 000000000"), "{progress}");
 }
