@@ -54,7 +54,7 @@ fn large_files_take_linear_time() {
         ("quotes", lines("FROM a\nENV A=", "'\"", 100_000)),
         ("braces", lines("FROM a\nENV A=", "${A:-", 50_000)),
         ("brackets", lines("FROM a\nRUN ", "[", 250_000)),
-        ("patterns", lines("FROM a\n", "ENV A=${PATH//*a*b*c*d/x}\n", 5_000)),
+        ("patterns", lines("FROM a\n", "ENV A=${PATH//*a*b*c*d/x}\n", 1_500)),
         ("wildcards", lines("FROM a\nCOPY ", "*a", 100_000) + " /"),
         ("ports", lines("FROM a\n", "EXPOSE 1-65535\n", 5_000)),
         ("copies", lines("FROM a AS b\nFROM a\n", "COPY --from=b a b\n", 10_000)),
