@@ -41,7 +41,7 @@ use gantry_linux::nft::{
     ChainKind, Contents, Data, Element, Expr, Family, Hook, Rule, Set, SetRef, Transaction, Type, Verdict,
 };
 use gantry_model::overlay::{MESH_POOL, MESH_POOL_6, Subnet, WAKE_PORT};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The chain for the user's own rules.
@@ -224,10 +224,7 @@ impl MeshPortRules {
             FAMILIES.map(|family| {
                 let targets: Vec<Vec<u8>> =
                     of(family, targets).map(|(ip, port)| address_and_port(*ip, *port)).collect();
-                (
-                    names[usize::from(family == Family::Ip6)],
-                    spread::elements(&self.key(), targets.into_iter()),
-                )
+                (names[usize::from(family == Family::Ip6)], spread::elements(&self.key(), &targets))
             })
         };
         let limits = self.host_ip.iter().flat_map(|ip| {
@@ -360,7 +357,7 @@ fn mesh_sets(t: &mut Transaction, mesh: Option<&MeshRules>) {
 }
 
 /// Which numbers of targets occur in [`MESH_ENTRY`] and [`MESH_LOCAL`], for one family.
-fn mesh_counts(mesh: &MeshRules, family: Family) -> [BTreeSet<usize>; 2] {
+fn mesh_counts(mesh: &MeshRules, family: Family) -> [spread::Counts; 2] {
     [
         spread::counts(mesh.ports.iter().map(|port| of(family, &port.entry).count())),
         spread::counts(mesh.ports.iter().map(|port| of(family, &port.local).count())),

@@ -298,8 +298,9 @@ impl Networks {
         self.hold_ingress_ports(state)?;
         let updated = self.update_sandboxes(&self.sandboxes());
         self.dns.set_cluster(state.map_or(&[], |state| &state.networks));
-        if let Some(state) = state {
-            mesh::forget_stale(&self.host, old, state);
+        // The table may have been written from a newer state than `state`, and lead to tasks that only that one has.
+        if let Some(newest) = self.overlay.state() {
+            mesh::forget_stale(&self.host, old, &newest);
         }
         updated
     }

@@ -8,7 +8,8 @@ use gantry_model::id::{NetworkId, NodeId, ServiceId};
 use gantry_model::overlay::*;
 use gantry_network::{Attachment, Sandbox, SandboxSpec};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::process::Command;
 use std::time::Duration;
 use world::*;
 
@@ -221,10 +222,10 @@ fn containers_on_different_nodes_reach_each_other() {
         within(&c[0], || Socket::route().and_then(|mut s| s.link("eth0"))).expect("link").expect("eth0").mtu;
     assert_eq!(mtu, 1450);
     let large = vec![7; 1450 - 28];
-    let server = within(&c[1], || std::net::UdpSocket::bind("0.0.0.0:99").expect("bind"));
+    let server = within(&c[1], || UdpSocket::bind("0.0.0.0:99").expect("bind"));
     server.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
     within(&c[0], || {
-        let socket = std::net::UdpSocket::bind("0.0.0.0:0").expect("bind");
+        let socket = UdpSocket::bind("0.0.0.0:0").expect("bind");
         rustix::net::sockopt::set_ip_mtu_discover(&socket, rustix::net::sockopt::Ipv4PathMtuDiscovery::DO)
             .expect("DF");
         socket.send_to(&large, (ip(12), 99)).expect("send");
@@ -289,7 +290,7 @@ fn a_backend_that_goes_takes_its_connections_along() {
     let first = serve(&c[1].netns, 80, "c12");
     let _second = serve(&c[2].netns, 80, "c13");
     // A UDP client with one socket always reaches the same backend.
-    let socket = within(&c[0], || std::net::UdpSocket::bind("0.0.0.0:0").expect("bind"));
+    let socket = within(&c[0], || UdpSocket::bind("0.0.0.0:0").expect("bind"));
     socket.connect((VIP, 80)).expect("connect");
     socket.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
     let ask = || {
@@ -390,7 +391,7 @@ fn one_client_port_towards_two_entries_is_answered_by_each() {
     cluster.publish(&[Transport::Udp]);
     cluster.apply(&world);
     let _server = serve(&c[2].netns, 80, "c13");
-    let socket = inside(&world.client, || std::net::UdpSocket::bind("0.0.0.0:45000").expect("bind"));
+    let socket = inside(&world.client, || UdpSocket::bind("0.0.0.0:45000").expect("bind"));
     socket.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
     for _ in 0..5 {
         for n in 1..=3 {
@@ -409,7 +410,7 @@ fn the_mesh_follows_its_tasks() {
     cluster.publish(&[Transport::Tcp, Transport::Udp]);
     cluster.apply(&world);
     let _servers = [serve(&c[1].netns, 80, "c12"), serve(&c[2].netns, 80, "c13")];
-    let socket = inside(&world.client, || std::net::UdpSocket::bind("0.0.0.0:0").expect("bind"));
+    let socket = inside(&world.client, || UdpSocket::bind("0.0.0.0:0").expect("bind"));
     socket.connect((node_address(1), 8080)).expect("connect");
     socket.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
     let ask = || {
@@ -443,14 +444,14 @@ fn datagrams_go_on_to_the_same_task_when_the_daemon_restarts() {
     cluster.apply(&world);
     let _servers = [serve(&c[1].netns, 80, "c12"), serve(&c[2].netns, 80, "c13")];
     let client = || {
-        let socket = std::net::UdpSocket::bind("0.0.0.0:0").expect("bind");
+        let socket = UdpSocket::bind("0.0.0.0:0").expect("bind");
         socket.connect((node_address(1), 8080)).expect("connect");
         socket.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
         socket
     };
     let sockets: Vec<_> = (0..16).map(|_| inside(&world.client, client)).collect();
     let ask = || -> Vec<String> {
-        let answer = |socket: &std::net::UdpSocket| {
+        let answer = |socket: &UdpSocket| {
             socket.send(b"?").expect("send");
             let mut buffer = [0; 64];
             let len = socket.recv(&mut buffer).expect("an answer");
@@ -472,7 +473,7 @@ fn who_sends_datagrams_before_a_port_is_published_is_heard_later() {
     let (world, mut cluster, c) = three();
     cluster.apply(&world);
     let _server = serve(&c[1].netns, 80, "c12");
-    let socket = inside(&world.client, || std::net::UdpSocket::bind("0.0.0.0:0").expect("bind"));
+    let socket = inside(&world.client, || UdpSocket::bind("0.0.0.0:0").expect("bind"));
     socket.connect((node_address(1), 8080)).expect("connect");
     socket.set_read_timeout(Some(Duration::from_millis(200))).expect("timeout");
     let ask = || {
@@ -668,4 +669,35 @@ fn a_task_in_two_networks_answers_the_mesh_on_either() {
         let answer = inside(&world.client, || ask_tcp((node_address(n), 8080))).expect("answer");
         assert_eq!(answer, format!("c12 {CLIENT}"), "entry {n}");
     }
+}
+
+#[test]
+fn nobody_is_refused_while_the_number_of_tasks_changes() {
+    let world = World::open(1);
+    let mut cluster = Cluster::new(1);
+    cluster.members = [(11, 1), (12, 1)].into();
+    let mut scale = |backends: &[u8]| {
+        cluster.backends = backends.to_vec();
+        cluster.publish(&[Transport::Udp]);
+        cluster.apply(&world);
+    };
+    scale(&[11]);
+    // The kernel does not remember a datagram that is dropped, so each one is translated anew.
+    let table = world.node(1).config().table;
+    let rule = format!("add rule inet {table} gantry-user udp dport 80 drop");
+    let added = inside(&world.node(1).netns, || Command::new("nft").arg(rule).status());
+    assert!(added.expect("nft").success());
+    let client = inside(&world.client, || UdpSocket::bind("0.0.0.0:0")).expect("bind");
+    client.connect((node_address(1), 8080)).expect("connect");
+    std::thread::scope(|scope| {
+        let scaling = scope.spawn(|| {
+            for _ in 0..150 {
+                scale(&[11, 12]);
+                scale(&[12]);
+            }
+        });
+        while !scaling.is_finished() {
+            client.send(b"?").expect("the port has a task all the time");
+        }
+    });
 }

@@ -3,7 +3,7 @@
 //! So a change to one service writes only its own elements, however many services there are. Each family has
 //! its own table here, because `nft` 1.0 fails to print such a map in a table for both. Pure.
 
-use crate::spread;
+use crate::spread::{self, Counts};
 use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::ip_bytes;
 use gantry_linux::nft::expr::{R0, Unreachable};
@@ -28,7 +28,7 @@ const BALANCE: &str = "output";
 pub struct Services {
     by_address: BTreeMap<IpAddr, Backends>,
     /// Which numbers of backends occur, for IPv4 and IPv6.
-    counts: [BTreeSet<usize>; 2],
+    counts: [Counts; 2],
     /// Whether there are addresses of each family.
     families: [bool; 2],
 }
@@ -77,7 +77,8 @@ impl Backends {
             let refused = (!self.0.wakes).then_some(Element { key: vip, value: None });
             return (IDLE, refused.into_iter().collect());
         }
-        (BACKENDS, spread::elements(&vip, serving.iter().map(|ip| ip_bytes(*ip))))
+        let targets: Vec<Vec<u8>> = serving.into_iter().map(ip_bytes).collect();
+        (BACKENDS, spread::elements(&vip, &targets))
     }
 }
 
@@ -132,7 +133,7 @@ impl VipRules {
         all.filter(move |(vip, _)| Family::of(**vip) == family)
     }
 
-    fn counts(&self, family: Family) -> BTreeSet<usize> {
+    fn counts(&self, family: Family) -> Counts {
         let six = usize::from(family == Family::Ip6);
         self.0.values().flat_map(|services| services.counts[six].iter().copied()).collect()
     }
@@ -284,7 +285,7 @@ pub fn change(
     t
 }
 
-fn balance(t: &mut Transaction, family: Family, counts: &BTreeSet<usize>) {
+fn balance(t: &mut Transaction, family: Family, counts: &Counts) {
     for count in counts {
         let lookup =
             Expr::Lookup { set: SetRef::Named(BACKENDS.into()), key: R0, to: Some(R0), invert: false };
