@@ -79,6 +79,9 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<String>) {
                 compare(&format!("{path}.{key}"), old, new.get(key).unwrap_or(&Value::Null), changes);
             }
         }
+        // A new build may bring drivers, but must not lose one.
+        (Value::Array(old), Value::Array(new))
+            if path.ends_with("Engine.Plugins") && old.iter().all(|driver| new.contains(driver)) => {}
         (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
             for (at, (old, new)) in old.iter().zip(new).enumerate() {
                 compare(&format!("{path}[{at}]"), old, new, changes);
