@@ -373,12 +373,7 @@ fn a_dead_resolver_is_started_again() {
 fn the_user_chain_survives_every_change() {
     let world = World::open(1);
     let node = world.node(1);
-    let status = inside(&node.netns, || {
-        std::process::Command::new("nft")
-            .args(["add", "rule", "inet", "gantry", "gantry-user", "ip", "saddr", "192.168.88.100", "drop"])
-            .status()
-    });
-    assert!(status.expect("run nft").success());
+    nft(&world, 1, "add rule inet gantry gantry-user ip saddr 192.168.88.100 drop");
     node.networks().create(network("app", "")).expect("create");
     let mut wanted = spec(1, "web", "app");
     wanted.publish = vec![port(8080, 80, Transport::Tcp)];
@@ -397,8 +392,7 @@ fn the_user_chain_survives_a_table_of_another_form() {
         chain inner { ip saddr @links drop; }
         chain forward { type filter hook forward priority 5; jump inner; jump gantry-user; }
     }";
-    let run = || std::process::Command::new("nft").arg(other).status();
-    assert!(inside(&world.node(1).netns, run).expect("run nft").success());
+    nft(&world, 1, other);
     world.nodes[0].open();
     let rules = ruleset(&world.node(1).netns);
     assert!(rules.contains("tcp dport { 81, 82 } drop"), "{rules}");

@@ -26,11 +26,8 @@ fn a_taken_port_is_found_and_the_rest_is_in_order() {
         findings.iter().find(|f| f.name == "host firewall").expect("checked").clone()
     };
     assert_eq!(firewall(&findings).level, Level::Ok);
-    let status = inside(&node.netns, || {
-        let rules = "add table ip other; add chain ip other FORWARD { type filter hook forward priority 0; policy drop; }";
-        std::process::Command::new("nft").arg(rules).status()
-    });
-    assert!(status.expect("run nft (package nftables)").success());
+    let rules = "add table ip other; add chain ip other FORWARD { type filter hook forward priority 0; policy drop; }";
+    nft(&world, 1, rules);
     let finding = firewall(&inside(&node.netns, || checks_of(&scope)));
     assert_eq!(finding.level, Level::Warn);
     assert!(finding.what.contains("FORWARD of table other"), "{}", finding.what);

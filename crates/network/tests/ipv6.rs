@@ -199,12 +199,9 @@ fn what_an_earlier_version_left_is_taken_over() {
     endpoint.insert("prefix".into(), web.endpoints[0].addresses[0].ip.prefix().into());
     endpoint.insert("gateway".into(), gateway);
     std::fs::write(&path, file.to_string()).expect("write");
-    let nft = |arguments: &[&str]| {
-        let status = inside(&node.netns, || std::process::Command::new("nft").args(arguments).status());
-        assert!(status.expect("run nft").success());
-    };
-    nft(&["add", "table", "ip", "gantry"]);
+    nft(&world, 1, "add table ip gantry");
 
+    let node = &mut world.nodes[0];
     node.open_with(config);
     assert_eq!(node.networks().sandbox(&web.id).expect("known"), web);
     assert!(!ruleset(&node.netns).contains("table ip gantry {"), "the old table is gone");

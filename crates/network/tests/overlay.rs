@@ -9,7 +9,6 @@ use gantry_model::overlay::*;
 use gantry_network::{Attachment, Sandbox, SandboxSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
-use std::process::Command;
 use std::time::Duration;
 use world::*;
 
@@ -683,10 +682,7 @@ fn nobody_is_refused_while_the_number_of_tasks_changes() {
     };
     scale(&[11]);
     // The kernel does not remember a datagram that is dropped, so each one is translated anew.
-    let table = world.node(1).config().table;
-    let rule = format!("add rule inet {table} gantry-user udp dport 80 drop");
-    let added = inside(&world.node(1).netns, || Command::new("nft").arg(rule).status());
-    assert!(added.expect("nft").success());
+    nft(&world, 1, "add rule inet gantry gantry-user udp dport 80 drop");
     let client = inside(&world.client, || UdpSocket::bind("0.0.0.0:0")).expect("bind");
     client.connect((node_address(1), 8080)).expect("connect");
     std::thread::scope(|scope| {

@@ -48,11 +48,6 @@ fn reach(
     })
 }
 
-fn nft(world: &World, n: usize, command: &str) {
-    let status = inside(&world.node(n).netns, || std::process::Command::new("nft").arg(command).status());
-    assert!(status.expect("run nft").success(), "{command}");
-}
-
 #[test]
 fn a_blocked_and_a_narrow_path_are_named() {
     let world = World::open(3);

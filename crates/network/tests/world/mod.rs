@@ -351,6 +351,12 @@ pub fn until<T>(what: &str, limit: Duration, mut f: impl FnMut() -> Option<T>) -
     }
 }
 
+/// Runs a command of `nft` on node `n`.
+pub fn nft(world: &World, n: usize, command: &str) {
+    let status = inside(&world.node(n).netns, || std::process::Command::new("nft").arg(command).status());
+    assert!(status.expect("run nft (package nftables)").success(), "{command}");
+}
+
 /// The output of `nft` for a namespace.
 pub fn ruleset(netns: &NetNs) -> String {
     let output = inside(netns, || std::process::Command::new("nft").args(["list", "ruleset"]).output())
