@@ -192,7 +192,8 @@ fn disk_and_processors(nodes: &Nodes) {
         begin.elapsed()
     };
     assert!(write(task(nodes, "slow", "slow", &mount)) > TIME);
-    nodes.cli(1).ok("class create rare --disk-iops 8");
+    // The kernel keeps this number. With 8 it would allow 13 (findings/).
+    nodes.cli(1).ok("class create rare --disk-iops 5");
     let file = nodes.path("rare.yaml");
     let text = format!(
         "services:\n  db:\n    image: {}\n    volumes: ['{}:/store']\n    x-gantry: {{class: rare}}\n    \
