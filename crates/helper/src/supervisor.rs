@@ -112,6 +112,11 @@ impl Supervisor {
         self.reach().map(|(_, pid)| pid)
     }
 
+    /// Returns the id of a running process that [`Self::start`] would replace.
+    pub fn find_outdated(&self) -> Option<u32> {
+        self.reach().filter(|(version, _)| version != self.identity.version).map(|(_, pid)| pid)
+    }
+
     /// Whether the process answers.
     pub fn is_alive(&self) -> bool {
         self.ask::<_, Answer>(&Control::Hello, &[]).is_ok()

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 /// `NSFS_MAGIC` of statfs(2).
 const NSFS_MAGIC: i64 = 0x6e73_6673;
+/// From linux/sockios.h.
+const SIOCGSKNS: libc::Ioctl = 0x894c;
 
 /// Why an operation on a network namespace failed.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +64,17 @@ impl NetNs {
     /// A process's namespace.
     pub fn of_process(pid: u32) -> Result<Self, Error> {
         Self::open_file(&PathBuf::from(format!("/proc/{pid}/ns/net")))
+    }
+
+    /// A socket's namespace.
+    pub fn of_socket(socket: impl AsFd) -> Result<Self, Error> {
+        use rustix::fd::{AsRawFd, FromRawFd};
+        // SAFETY: SIOCGSKNS takes no argument and returns a new descriptor; `socket` keeps its own open.
+        match unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), SIOCGSKNS) } {
+            -1 => Err(step("open a socket's")(io::Error::last_os_error())),
+            // SAFETY: the descriptor is new, so nobody else owns it.
+            fd => Ok(Self { fd: unsafe { OwnedFd::from_raw_fd(fd) } }),
+        }
     }
 
     /// Opens the namespace that is mounted on a path.

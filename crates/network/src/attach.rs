@@ -4,7 +4,7 @@
 //! without the lock, and undone in reverse if a step fails. A removal never deletes a link, because the
 //! kernel needs 20 ms for each. Instead the namespace is removed in the background, together with its links.
 
-use crate::dns::SandboxSockets;
+use crate::dns::{Inherited, SandboxSockets};
 use crate::drivers::Wiring;
 use crate::endpoint::{Planned, PortChange, by_precedence, check_published, dns_names, give_back, release};
 use crate::error::{NetworkError, Result, kernel};
@@ -179,6 +179,11 @@ impl Networks {
     /// Sends the present names of a sandbox to the resolver. A sandbox that is being created is skipped,
     /// because its creator does this.
     pub(crate) fn tell_names(&self, id: &str) -> Result<()> {
+        self.tell_names_with(id, &mut Inherited::new())
+    }
+
+    /// The same. If the resolver needs sockets, it gets inherited ones rather than new ones.
+    pub(crate) fn tell_names_with(&self, id: &str, inherited: &mut Inherited) -> Result<()> {
         self.gates.pass(id, || {
             let record = {
                 let inner = self.lock();
@@ -187,7 +192,11 @@ impl Networks {
             let Some(record) = record else { return Ok(()) };
             let sockets = if self.needs_resolver(&record) && !self.dns.serves(id) {
                 let open = || SandboxSockets::open(Socket::netfilter().ok().as_mut(), Before::Something);
-                Some(NetNs::open(&self.store.netns(id))?.run(open)??)
+                let netns = NetNs::open(&self.store.netns(id))?;
+                Some(match inherited.remove(&netns.identity()?) {
+                    Some(sockets) => sockets,
+                    None => netns.run(open)??,
+                })
             } else {
                 None
             };
@@ -258,7 +267,14 @@ impl Networks {
             routes: plan.routes.clone(),
             mtu,
         };
-        host::configure_interface(socket, &setup)
+        host::configure_interface(socket, &setup)?;
+        // The kernel notes a new carrier in the background, up to a second later, and drops packets until then.
+        // Since Linux 6.8, a question about the link makes it do so at once.
+        socket.link(&endpoint.interface).map_err(kernel(&endpoint.interface))?;
+        if matches!(plan.wiring, Wiring::Veth { .. }) {
+            self.host.link(&plan.record.link)?;
+        }
+        Ok(())
     }
 
     /// Whether a sandbox gets the resolver. As with Docker, all do except those that are only in the default

@@ -14,12 +14,15 @@ use crate::text::{RESOLVER, ResolvConf};
 use gantry_helper::Supervisor;
 use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::Socket;
+use gantry_linux::netns::NetNs;
 use gantry_linux::nft::{ChainKind, Family, Hook, Rule, Transaction};
 use gantry_model::overlay::OverlayNetwork;
 use gantry_model::shared::Shared;
+use rustix::net::{SocketType, sockopt};
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -32,6 +35,9 @@ pub struct SandboxSockets {
     udp: UdpSocket,
     tcp: TcpListener,
 }
+
+/// The sockets of an earlier resolver, by the identities of their namespaces.
+pub(crate) type Inherited = BTreeMap<(u64, u64), SandboxSockets>;
 
 impl SandboxSockets {
     /// Opens the sockets in the calling thread's namespace, where the loopback link must be up. They get free
@@ -52,6 +58,32 @@ impl SandboxSockets {
                 open(53).map_err(fail)
             }
         }
+    }
+
+    /// Copies the sockets of a running resolver. They keep the questions that
+    /// arrive until its successor reads them. Earlier versions can't be asked for them.
+    fn of_resolver(pid: u32) -> io::Result<Inherited> {
+        let id = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
+        let process = pidfd_open(id, PidfdFlags::empty())?;
+        let copy = |entry: std::fs::DirEntry| {
+            let number = entry.file_name().to_str()?.parse().ok()?;
+            let socket = pidfd_getfd(&process, number, PidfdGetfdFlags::empty()).ok()?;
+            let address = SocketAddr::try_from(rustix::net::getsockname(&socket).ok()?).ok()?;
+            let netns = NetNs::of_socket(&socket).and_then(|netns| netns.identity()).ok()?;
+            (address.ip() == RESOLVER).then_some((netns, socket))
+        };
+        let (mut udp, mut tcp) = (BTreeMap::new(), BTreeMap::new());
+        for (netns, socket) in std::fs::read_dir(format!("/proc/{pid}/fd"))?.flatten().filter_map(copy) {
+            if sockopt::socket_type(&socket)? == SocketType::DGRAM {
+                udp.insert(netns, UdpSocket::from(socket));
+            } else if sockopt::socket_acceptconn(&socket)? {
+                tcp.insert(netns, TcpListener::from(socket));
+            }
+        }
+        Ok(udp
+            .into_iter()
+            .filter_map(|(netns, udp)| Some((netns, Self { udp, tcp: tcp.remove(&netns)? })))
+            .collect())
     }
 
     fn translate(&self, socket: &mut Socket, before: Before) -> Result<()> {
@@ -166,6 +198,7 @@ impl Dns {
     }
 
     fn repair(&self, networks: &Networks) -> Result<()> {
+        let mut inherited = self.inherit();
         let served = self.connect(networks)?;
         let records: Vec<SandboxRecord> = networks.lock().sandboxes.values().cloned().collect();
         self.lock().served = served.iter().cloned().collect();
@@ -176,13 +209,24 @@ impl Dns {
         }
         for id in records.iter().map(|record| &record.spec.id) {
             // If the sandbox was removed meanwhile, it needs no names.
-            if let Err(error) = networks.tell_names(id)
+            if let Err(error) = networks.tell_names_with(id, &mut inherited)
                 && networks.lock().sandboxes.contains_key(id)
             {
                 tracing::warn!(container = id, cause = crate::chain(&error), "the container gets no DNS");
             }
         }
         Ok(())
+    }
+
+    /// The sockets of a resolver that is about to be replaced.
+    fn inherit(&self) -> Inherited {
+        let Some(pid) = self.resolver.as_ref().and_then(|it| it.find_outdated()) else {
+            return Inherited::new();
+        };
+        SandboxSockets::of_resolver(pid).unwrap_or_else(|error| {
+            tracing::warn!(pid, %error, "the old resolver's sockets were not taken over; DNS pauses for a moment");
+            Inherited::new()
+        })
     }
 
     /// Forgets what was sent, because this may be another process.

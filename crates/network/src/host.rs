@@ -587,8 +587,8 @@ pub struct InterfaceSetup {
 /// from released addresses, because their next owner must not get the packets. They are also connections to
 /// ports that are newly published: while a port was not published, the kernel recorded that its packets are
 /// not translated, and each datagram from the same source port renews that entry. Only UDP is affected,
-/// because TCP resets by itself. This runs in the background with its own socket, because a host may have
-/// very many connections.
+/// because TCP resets by itself. Released addresses are dealt with in the background, because a host may have
+/// very many connections. Ports are not: later they may have another target, whose connections would be deleted.
 pub fn forget_connections(host: &Host, gone: Vec<IpAddr>, published: &[PortRule]) {
     let published: Vec<PortRule> = published.iter().filter(|port| port.protocol == UDP).copied().collect();
     if gone.is_empty() && published.is_empty() {
@@ -598,6 +598,7 @@ pub fn forget_connections(host: &Host, gone: Vec<IpAddr>, published: &[PortRule]
         Ok(addresses) if !published.is_empty() => addresses.into_iter().map(|address| address.ip).collect(),
         _ => Vec::new(),
     };
+    let may_wait = published.is_empty();
     let untranslated = move |e: &Entry| {
         let (to, port) = (e.original.destination, e.original.destination_port);
         let hit = |rule: &PortRule| {
@@ -607,23 +608,21 @@ pub fn forget_connections(host: &Host, gone: Vec<IpAddr>, published: &[PortRule]
         };
         published.iter().any(hit)
     };
+    let is_stale = move |e: &Entry| {
+        e.original.protocol == UDP
+            && (gone.contains(&e.original.source)
+                || gone.contains(&e.original.destination)
+                || gone.contains(&e.reply.source)
+                || untranslated(e))
+    };
     let forget = move |mut socket: Socket| {
-        socket.delete_connections(|e| {
-            e.original.protocol == UDP
-                && (gone.contains(&e.original.source)
-                    || gone.contains(&e.original.destination)
-                    || gone.contains(&e.reply.source)
-                    || untranslated(e))
-        })
+        if let Err(error) = socket.delete_connections(is_stale) {
+            tracing::debug!(%error, "old connections were not deleted");
+        }
     };
     match host.netfilter_socket() {
-        Ok(socket) => {
-            std::thread::spawn(move || {
-                if let Err(error) = forget(socket) {
-                    tracing::debug!(%error, "old connections were not deleted");
-                }
-            });
-        }
+        Ok(socket) if may_wait => drop(std::thread::spawn(move || forget(socket))),
+        Ok(socket) => forget(socket),
         Err(error) => tracing::debug!(cause = crate::chain(&error), "old connections were not deleted"),
     }
 }

@@ -369,6 +369,40 @@ fn a_dead_resolver_is_started_again() {
     });
 }
 
+/// So no question meets a closed port.
+#[test]
+fn a_resolver_of_another_version_leaves_its_sockets_to_its_successor() {
+    let mut world = World::new(1);
+    let node = &mut world.nodes[0];
+    let version = gantry_network::resolver::protocol::IDENTITY.version;
+    let older = node.dir.path().join("older");
+    let script = format!("s/{}/{}/g", version.replace('.', r"\."), "0".repeat(version.len()));
+    let mut sed = std::process::Command::new("sh");
+    sed.args(["-c", r#"LC_ALL=C sed "$0" "$1" >"$2" && chmod +x "$2""#, &script]);
+    assert!(sed.arg(env!("CARGO_BIN_EXE_gantry-resolver")).arg(&older).status().expect("sed").success());
+    node.open_with(gantry_network::NetworkConfig { resolver: Some(vec![older.into()]), ..node.config() });
+    node.networks().create(network("app", "")).expect("create");
+    let (a, b) = (node.container(1, "a", "app"), node.container(2, "b", "app"));
+    let socket = node.dir.path().join("run").join("resolver.sock");
+    let process = || {
+        let stream = std::os::unix::net::UnixStream::connect(&socket).expect("connect");
+        rustix::net::sockopt::socket_peercred(&stream).expect("peer").pid
+    };
+    let sockets = || {
+        let read = |kind| std::fs::read_to_string(format!("/proc/thread-self/net/{kind}")).expect("sockets");
+        let inode = |line: &str| line.split_whitespace().nth(9).map(str::to_owned);
+        within(&a, || {
+            ["udp", "tcp"].map(|kind| read(kind).lines().skip(1).filter_map(inode).collect::<Vec<_>>())
+        })
+    };
+    let before = (process(), sockets());
+    node.open();
+    assert_ne!(process(), before.0);
+    assert_eq!(sockets(), before.1);
+    let answer = within(&a, || resolve((Ipv4Addr::new(127, 0, 0, 11), 53), "b", 1)).expect("an answer");
+    assert_eq!(answer.1, [address(&b).octets().to_vec()]);
+}
+
 #[test]
 fn the_user_chain_survives_every_change() {
     let world = World::open(1);
