@@ -3,8 +3,10 @@
 //! The tree may belong to a container, and may change while it is read. So every access stays beneath its
 //! root. If a file shrinks or grows meanwhile, it is padded or cut to the size that its header announced.
 
+mod parallel;
+
 use std::collections::HashMap;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -14,6 +16,7 @@ use std::path::{Path, PathBuf};
 use gantry_linux::root::{self, FileTime, Links, Root, RootError, list_dir};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 
+use self::parallel::in_order;
 use crate::unpack::{OPAQUE, WHITEOUT, Whiteouts, is_overlay_whiteout, opaque_mark};
 
 /// A tree that can't be packed.
@@ -40,6 +43,8 @@ type Result<T> = std::result::Result<T, PackError>;
 
 /// How much of a file is read at once.
 const PIECE: usize = 128 * 1024;
+/// So many folders are listed by one thread at a time.
+const FOLDERS: usize = 16;
 
 /// An object in a tree.
 #[derive(Clone, Debug)]
@@ -59,32 +64,48 @@ impl Found {
 
 /// Everything beneath a root, sorted by path, without the root itself. Links are not followed.
 pub fn walk(root: &Root) -> Result<Vec<Found>> {
-    let mut all = Vec::new();
+    let mut listed = HashMap::new();
+    let mut level = vec![PathBuf::new()];
+    while !level.is_empty() {
+        let groups: Vec<_> = level.chunks(FOLDERS).collect();
+        let mut next = Vec::new();
+        let work =
+            |group: &&[PathBuf]| group.iter().map(|folder| list(root, folder)).collect::<Result<Vec<_>>>();
+        in_order(&groups, work, |group, lists| {
+            for (folder, list) in group.iter().zip(lists?) {
+                let folders = list.iter().filter(|found| found.kind() == FileType::Directory);
+                next.extend(folders.map(|found| found.path.clone()));
+                listed.insert(folder.clone(), list);
+            }
+            Ok::<_, PackError>(())
+        })?;
+        level = next;
+    }
+    let mut all = Vec::with_capacity(listed.values().map(Vec::len).sum());
     // What is in a folder comes right after it.
-    let mut ahead = Vec::new();
-    list(root, PathBuf::new(), &mut ahead)?;
+    let mut ahead = listed.remove(Path::new("")).unwrap_or_default();
     while let Some(found) = ahead.pop() {
         if found.kind() == FileType::Directory {
-            list(root, found.path.clone(), &mut ahead)?;
+            ahead.extend(listed.remove(&found.path).unwrap_or_default());
         }
         all.push(found);
     }
     Ok(all)
 }
 
-/// Adds what is in a folder, the last name first.
-fn list(root: &Root, folder: PathBuf, found: &mut Vec<Found>) -> Result<()> {
-    let fd = match root.open_dir(&folder) {
+/// What is in a folder, the last name first.
+fn list(root: &Root, folder: &Path) -> Result<Vec<Found>> {
+    let fd = match root.open_dir(folder) {
         // It was removed or replaced since its parent was listed.
-        Err(error) if vanished(error.kind()) => return Ok(()),
+        Err(error) if vanished(error.kind()) => return Ok(Vec::new()),
         other => other?,
     };
-    let names = list_dir(fd.as_fd()).map_err(|source| PackError::Read { path: folder.clone(), source })?;
-    for name in names.into_iter().rev() {
-        let Ok(stat) = rustix::fs::statat(&fd, &name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
-        found.push(Found { path: folder.join(name), stat });
-    }
-    Ok(())
+    let names = list_dir(fd.as_fd()).map_err(|source| PackError::Read { path: folder.to_owned(), source })?;
+    let look = |name: OsString| {
+        let stat = rustix::fs::statat(&fd, &name, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+        Some(Found { path: folder.join(name), stat })
+    };
+    Ok(names.into_iter().rev().filter_map(look).collect())
 }
 
 fn vanished(kind: io::ErrorKind) -> bool {
@@ -136,7 +157,7 @@ pub fn pack_branches(branches: &[Branch<'_>], out: &mut dyn Write) -> Result<()>
 const END: [u8; 1024] = [0; 1024];
 /// So many files are packed by one thread, if they are small together.
 const MANY: usize = 256;
-const SMALL: u64 = 4 << 20;
+const SMALL: i64 = 4 << 20;
 
 /// The same for a layer, which nobody changes any more. Small files are read on all processors, because opening them
 /// takes most of the time. Gives the number of bytes in the files.
@@ -173,31 +194,22 @@ pub(crate) fn pack_new_layer(root: &Root, out: &mut dyn Write) -> Result<u64> {
 
 fn pack_found(root: &Root, all: &[Found], out: &mut dyn Write) -> Result<u64> {
     let links = first_names(all);
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let parts: Vec<_> = all.chunks(MANY).collect();
+    let work = |part: &&[Found]| {
+        let size = part.iter().fold(0, |sum: i64, found| sum.saturating_add(found.stat.st_size));
+        (size <= SMALL).then(|| {
+            let mut packed = Vec::with_capacity(usize::try_from(size).unwrap_or(0) + part.len() * 1024);
+            Packer::of_layer(root, &mut packed, &links).add_all(part).map(|bytes| (bytes, packed))
+        })
+    };
     let mut bytes = 0;
-    for group in all.chunks(MANY * threads) {
-        let size: i64 = group.iter().map(|found| found.stat.st_size).sum();
-        if group.len() <= MANY || u64::try_from(size).is_ok_and(|size| size > SMALL * threads as u64) {
-            bytes += Packer::of_layer(root, out, &links).add_all(group)?;
-            continue;
-        }
-        let links = &links;
-        std::thread::scope(|scope| {
-            let pack = |part| {
-                move || {
-                    let mut packed = Vec::new();
-                    Packer::of_layer(root, &mut packed, links).add_all(part).map(|bytes| (bytes, packed))
-                }
-            };
-            let parts: Vec<_> = group.chunks(MANY).map(|part| scope.spawn(pack(part))).collect();
-            for part in parts {
-                let (size, packed) = part.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-                out.write_all(&packed).map_err(PackError::Write)?;
-                bytes += size;
-            }
-            Ok::<_, PackError>(())
-        })?;
-    }
+    in_order(&parts, work, |part, packed| {
+        bytes += match packed.transpose()? {
+            Some((bytes, packed)) => out.write_all(&packed).map(|()| bytes).map_err(PackError::Write)?,
+            None => Packer::of_layer(root, out, &links).add_all(part)?,
+        };
+        Ok::<_, PackError>(())
+    })?;
     out.write_all(&END).map_err(PackError::Write)?;
     Ok(bytes)
 }
@@ -397,7 +409,8 @@ impl<'a, 'o> Packer<'a, 'o> {
             _ => (folder.to_owned(), self.root.open_dir(folder)?),
         };
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-        let opened = rustix::fs::openat(&parent.1, name, flags, Mode::empty());
+        // A new time of access would have to be written for each file.
+        let opened = rustix::fs::openat(&parent.1, name, flags | OFlags::NOATIME, Mode::empty());
         self.parent = Some(parent);
         match opened {
             Ok(file) => Ok(file.into()),
@@ -458,7 +471,7 @@ fn xattrs(fd: BorrowedFd<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
             && !name.starts_with(b"user.overlay.")
             && name != b"security.selinux"
     });
-    let value = |name: std::ffi::OsString| {
+    let value = |name: OsString| {
         let value = root::get_xattr(fd, &name).ok().flatten()?;
         Some((name.as_bytes().to_vec(), value))
     };
@@ -482,6 +495,12 @@ struct Header {
 /// The largest value of an octal field of `digits` digits.
 const fn octal_max(digits: u32) -> u64 {
     (1 << (3 * digits)) - 1
+}
+
+/// The digits of a field; zeros if the value does not fit.
+fn octal<const DIGITS: usize>(value: u64) -> [u8; DIGITS] {
+    let value = if value >> (3 * DIGITS) == 0 { value } else { 0 };
+    std::array::from_fn(|place| b'0' + (value >> (3 * (DIGITS - 1 - place)) & 7) as u8)
 }
 
 impl Header {
@@ -529,26 +548,23 @@ impl Header {
             let count = text.len().min(length);
             block[at..at + count].copy_from_slice(&text[..count]);
         };
-        let octal = |value: u64, digits: usize| {
-            let value = if value > octal_max(u32::try_from(digits).unwrap_or(0)) { 0 } else { value };
-            format!("{value:0digits$o}").into_bytes()
-        };
         put(0, 100, &self.path);
-        put(100, 8, &octal(self.mode.into(), 7));
-        put(108, 8, &octal(self.uid.into(), 7));
-        put(116, 8, &octal(self.gid.into(), 7));
-        put(124, 12, &octal(self.size, 11));
-        put(136, 12, &octal(u64::try_from(self.modified).unwrap_or(0), 11));
+        put(100, 8, &octal::<7>(self.mode.into()));
+        put(108, 8, &octal::<7>(self.uid.into()));
+        put(116, 8, &octal::<7>(self.gid.into()));
+        put(124, 12, &octal::<11>(self.size));
+        put(136, 12, &octal::<11>(u64::try_from(self.modified).unwrap_or(0)));
         put(148, 8, b"        ");
         put(156, 1, &[self.flag]);
         put(157, 100, &self.link);
         put(257, 8, b"ustar\x0000");
         if matches!(self.flag, b'3' | b'4') {
-            put(329, 8, &octal(self.device.0.into(), 7));
-            put(337, 8, &octal(self.device.1.into(), 7));
+            put(329, 8, &octal::<7>(self.device.0.into()));
+            put(337, 8, &octal::<7>(self.device.1.into()));
         }
-        let sum: u64 = block.iter().map(|byte| u64::from(*byte)).sum();
-        block[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
+        let sum: u32 = block.iter().map(|byte| u32::from(*byte)).sum();
+        block[148..154].copy_from_slice(&octal::<6>(sum.into()));
+        block[154] = 0;
         block
     }
 }
