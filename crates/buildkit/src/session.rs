@@ -11,6 +11,7 @@ mod file;
 mod login;
 mod offer;
 mod order;
+mod paced;
 mod receive;
 mod secret;
 mod send;

@@ -1,5 +1,6 @@
 //! A channel carries calls to a client over the one connection that the client has opened for them.
 
+use super::paced::Paced;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Request, Response, Uri};
 use http_body_util::BodyExt as _;
@@ -45,7 +46,7 @@ pub(crate) async fn open(
         .keep_alive_interval(PING)
         .keep_alive_timeout(SILENCE)
         .keep_alive_while_idle(true)
-        .handshake(TokioIo::new(connection))
+        .handshake(TokioIo::new(Paced::new(connection)))
         .await?;
     Ok((Channel(sender), driver))
 }
