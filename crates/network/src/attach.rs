@@ -158,7 +158,7 @@ impl Networks {
             return Ok(());
         }
         self.change_ports(firewall::replace_ports(self.host.table(), &change.gone, &change.new))?;
-        host::forget_connections(&self.host, Vec::new(), &change.new);
+        host::forget_untranslated(&self.host, &change.new);
         self.forward_ports()
     }
 
@@ -560,7 +560,7 @@ impl Networks {
 
     fn forget_addresses(&self, addresses: Vec<IpAddr>) {
         if !addresses.is_empty() {
-            host::forget_connections(&self.host, addresses, &[]);
+            host::forget_addresses(&self.host, addresses);
         }
     }
 }

@@ -583,46 +583,43 @@ pub struct InterfaceSetup {
     pub mtu: Option<u32>,
 }
 
-/// Deletes entries of the kernel's connection tracking that are no longer right. These are connections to and
-/// from released addresses, because their next owner must not get the packets. They are also connections to
-/// ports that are newly published: while a port was not published, the kernel recorded that its packets are
-/// not translated, and each datagram from the same source port renews that entry. Only UDP is affected,
-/// because TCP resets by itself. Released addresses are dealt with in the background, because a host may have
-/// very many connections. Ports are not: later they may have another target, whose connections would be deleted.
-pub fn forget_connections(host: &Host, gone: Vec<IpAddr>, published: &[PortRule]) {
-    let published: Vec<PortRule> = published.iter().filter(|port| port.protocol == UDP).copied().collect();
-    if gone.is_empty() && published.is_empty() {
+/// Deletes the tracked UDP connections to and from released addresses, because their next owner must not get the
+/// packets. This runs in the background, because a host may have very many connections.
+pub fn forget_addresses(host: &Host, gone: Vec<IpAddr>) {
+    let is_stale = move |e: &Entry| {
+        [e.original.source, e.original.destination, e.reply.source].iter().any(|ip| gone.contains(ip))
+    };
+    let socket = host.netfilter_socket();
+    std::thread::spawn(move || forget_connections(socket, is_stale));
+}
+
+/// Deletes the tracked UDP connections to newly published ports that do not lead to their targets. While a port was
+/// not published, the kernel recorded that its packets are not translated, and each datagram from the same source
+/// port renews that entry. This blocks: later a port may have another target, whose connections would be deleted.
+pub fn forget_untranslated(host: &Host, published: &[PortRule]) {
+    let published: Vec<&PortRule> = published.iter().filter(|port| port.protocol == UDP).collect();
+    if published.is_empty() {
         return;
     }
-    let own = match host.route("addresses", |socket| socket.addresses()) {
-        Ok(addresses) if !published.is_empty() => addresses.into_iter().map(|address| address.ip).collect(),
-        _ => Vec::new(),
-    };
-    let may_wait = published.is_empty();
-    let untranslated = move |e: &Entry| {
+    let own = host.route("addresses", |socket| socket.addresses()).unwrap_or_default();
+    forget_connections(host.netfilter_socket(), |e| {
         let (to, port) = (e.original.destination, e.original.destination_port);
-        let hit = |rule: &PortRule| {
+        published.iter().any(|rule| {
             rule.host_port == port
-                && (rule.host_ip == to || rule.host_ip.is_unspecified() && own.contains(&to))
+                && (rule.host_ip == to || rule.host_ip.is_unspecified() && own.iter().any(|own| own.ip == to))
                 && rule.target.0 != e.reply.source
-        };
-        published.iter().any(hit)
-    };
-    let is_stale = move |e: &Entry| {
-        e.original.protocol == UDP
-            && (gone.contains(&e.original.source)
-                || gone.contains(&e.original.destination)
-                || gone.contains(&e.reply.source)
-                || untranslated(e))
-    };
-    let forget = move |mut socket: Socket| {
-        if let Err(error) = socket.delete_connections(is_stale) {
-            tracing::debug!(%error, "old connections were not deleted");
-        }
-    };
-    match host.netfilter_socket() {
-        Ok(socket) if may_wait => drop(std::thread::spawn(move || forget(socket))),
-        Ok(socket) => forget(socket),
-        Err(error) => tracing::debug!(cause = crate::chain(&error), "old connections were not deleted"),
+        })
+    });
+}
+
+/// Only UDP is affected, because TCP resets by itself.
+fn forget_connections(socket: Result<Socket>, is_stale: impl Fn(&Entry) -> bool) {
+    let deleted = socket.and_then(|mut socket| {
+        socket
+            .delete_connections(|e| e.original.protocol == UDP && is_stale(e))
+            .map_err(kernel("connections"))
+    });
+    if let Err(error) = deleted {
+        tracing::debug!(cause = crate::chain(&error), "old connections were not deleted");
     }
 }
