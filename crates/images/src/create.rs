@@ -18,7 +18,7 @@ use crate::content::Ingest;
 use crate::error::{Error, Result};
 use crate::images::tag_changes;
 use crate::inherit::inherit;
-use crate::layer::{Expanded, Expected, LayerError, UnpackedLayer, take_layer, take_plain};
+use crate::layer::{Expanded, Expected, LayerError, UnpackedLayer, take_layer, take_plain, take_written};
 use crate::oci::{
     Compression, Descriptor, History, ImageConfig, Manifest, OCI_CONFIG, OCI_LAYER, OCI_LAYER_GZIP,
     OCI_MANIFEST, RunConfig, chain_ids,
@@ -34,9 +34,6 @@ mod instruction;
 mod word;
 
 pub use instruction::{apply_changes, exposed_ports};
-
-/// How much is passed on at once.
-const PIECE: usize = 256 * 1024;
 
 /// Where the files of a new layer come from.
 pub enum LayerSource {
@@ -213,21 +210,9 @@ impl Store {
     fn take_packed(
         &self,
         diff: &Path,
-        write: impl FnOnce(&mut dyn Write) -> Result<()> + Send,
+        write: impl FnOnce(&mut dyn Write) -> Result<()>,
     ) -> Result<(UnpackedLayer, Descriptor)> {
-        let (reader, writer) = io::pipe().map_err(Error::io("open", "a pipe"))?;
-        let (written, taken) = std::thread::scope(|scope| {
-            let packing = scope.spawn(move || {
-                let mut out = io::BufWriter::with_capacity(PIECE, Pipe { writer, is_cut: false });
-                let written =
-                    write(&mut out).and_then(|()| out.flush().map_err(Error::io("pass on", "layer")));
-                // If the other side ended first, its error is the cause.
-                if out.get_ref().is_cut { Ok(()) } else { written }
-            });
-            let taken = take_plain(reader, diff, &self.limits);
-            (packing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), taken)
-        });
-        written?;
+        let taken = take_written(diff, &self.limits, write)?;
         let layer = taken.map_err(|source| Error::Layer { layer: "of the container".to_owned(), source })?;
         let blob = Descriptor::new(OCI_LAYER, layer.diff_id, layer.tar_size);
         Ok((layer, blob))
@@ -390,24 +375,6 @@ fn reading<E: Into<Box<dyn std::error::Error + Send + Sync>>>(path: &Path) -> im
 /// Compresses without any header field that differs between two runs.
 fn gzip(ingest: Ingest) -> GzEncoder<Ingest> {
     GzBuilder::new().mtime(0).operating_system(255).write(ingest, Level::new(6))
-}
-
-/// The writing end of a pipe, which remembers whether the reading end was closed.
-struct Pipe {
-    writer: io::PipeWriter,
-    is_cut: bool,
-}
-
-impl Write for Pipe {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.writer.write(bytes);
-        self.is_cut |= written.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe);
-        written
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 /// Passes a plain tar through, and compresses a copy on the way.

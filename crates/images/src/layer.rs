@@ -6,9 +6,9 @@
 //! and its buffers are reused, so a few megabytes of memory are enough for a layer of any size.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
-use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
+use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 
 use gantry_linux::root::Root;
 use gantry_model::digest::Digest;
@@ -112,9 +112,34 @@ pub(crate) fn take_plain(
     target: &Path,
     limits: &Limits,
 ) -> Result<UnpackedLayer, LayerError> {
-    let skeleton = Recorder::create(target);
-    let skeleton = skeleton.map_err(|source| LayerError::Unpack(TarError::Skeleton(source).into()))?;
-    run(source, None, target, limits, Some(skeleton)).map(|(layer, _)| layer)
+    run(source, None, target, limits, Some(skeleton_for(target)?)).map(|(layer, _)| layer)
+}
+
+/// The same for the tar that `write` makes meanwhile. The outer error is that of `write`.
+pub(crate) fn take_written<E>(
+    target: &Path,
+    limits: &Limits,
+    write: impl FnOnce(&mut dyn Write) -> Result<(), E>,
+) -> Result<Result<UnpackedLayer, LayerError>, E> {
+    let (root, skeleton) = match open(target).and_then(|root| Ok((root, skeleton_for(target)?))) {
+        Ok(opened) => opened,
+        Err(error) => return Ok(Err(error)),
+    };
+    let (written, layer) = unpack_beside(root, limits, Some(skeleton), Compression::None, |out| {
+        let written = write(out);
+        // If the other thread ended first, its error is the cause.
+        if out.is_cut || out.flush().is_err() { Ok(()) } else { written }
+    });
+    written.map(|()| layer.map_err(LayerError::Unpack))
+}
+
+fn skeleton_for(target: &Path) -> Result<Recorder, LayerError> {
+    Recorder::create(target).map_err(|source| LayerError::Unpack(TarError::Skeleton(source).into()))
+}
+
+fn open(target: &Path) -> Result<Root, LayerError> {
+    Root::open(target)
+        .map_err(|error| LayerError::Folder { path: target.to_path_buf(), source: error.into() })
 }
 
 /// As [`take_layer`], for a layer that is already unpacked: the packed bytes are stored if they really are
@@ -132,7 +157,7 @@ pub fn store_layer(
         hasher.update(&piece);
         Ok(piece)
     });
-    let (_, mut tee) = expanded.map_err(|error| match error {
+    let mut tee = expanded.map_err(|error| match error {
         ExpandError::Read(source) => LayerError::Read(source),
         ExpandError::Bomb(ratio) => LayerError::Bomb(ratio),
         ExpandError::ReceiverGone => LayerError::Read(io::ErrorKind::BrokenPipe.into()),
@@ -156,14 +181,35 @@ fn run<S: Read + Send>(
     limits: &Limits,
     skeleton: Option<Recorder>,
 ) -> Result<(UnpackedLayer, Tee<S>), LayerError> {
-    let root = Root::open(target)
-        .map_err(|error| LayerError::Folder { path: target.to_path_buf(), source: error.into() })?;
+    let root = open(target)?;
     let already = ingest.as_ref().map_or(0, Ingest::length);
     let tee = Tee { source, ingest, replayed: already, count: 0 };
     let decoder = Decoder::new(tee).map_err(LayerError::Read)?;
-    let is_plain = decoder.compression() == Compression::None;
-    let (mut early, late) = (is_plain.then(Sha256::new), (!is_plain).then(Sha256::new));
-    let (pieces, incoming) = sync_channel(PIECES);
+    let both = unpack_beside(root, limits, skeleton, decoder.compression(), |out| {
+        expand(decoder, limits, |piece| out.pass(piece).map_err(|_| ExpandError::ReceiverGone))
+    });
+    // When unpacking fails, the sending side stops for that reason. When reading fails, the archive only
+    // looks truncated. Either way, the user needs the first cause.
+    match both {
+        (Err(ExpandError::Bomb(ratio)), _) => Err(LayerError::Bomb(ratio)),
+        (Err(ExpandError::Read(source)), _) => Err(LayerError::Read(source)),
+        (_, Err(error)) => Err(LayerError::Unpack(error)),
+        (Err(ExpandError::ReceiverGone), Ok(_)) => Err(LayerError::Read(io::ErrorKind::BrokenPipe.into())),
+        (Ok(tee), Ok(layer)) => Ok((layer, tee)),
+    }
+}
+
+/// Unpacks the tar that `feed` gives, on a thread of its own. `compression` is what `feed` has to undo.
+fn unpack_beside<T>(
+    root: Root,
+    limits: &Limits,
+    skeleton: Option<Recorder>,
+    compression: Compression,
+    feed: impl FnOnce(&mut PieceWriter) -> T,
+) -> (T, Result<UnpackedLayer, UnpackError>) {
+    let is_plain = compression == Compression::None;
+    let (early, late) = (is_plain.then(Sha256::new), (!is_plain).then(Sha256::new));
+    let (outgoing, incoming) = sync_channel(PIECES);
     let (spent, recycled) = channel();
     std::thread::scope(|scope| {
         let untar = scope.spawn(move || {
@@ -171,33 +217,18 @@ fn run<S: Read + Send>(
             let mut archive = TarReader::new(reader);
             archive.record(skeleton);
             let content = unpack(&mut archive, root, limits, Whiteouts::Overlay)?;
-            let reader = archive.drain().map_err(UnpackError::from)?;
-            Ok::<_, UnpackError>((content, reader))
+            Ok::<_, UnpackError>((content, archive.drain()?))
         });
-        let expanded = expand(decoder, limits, |piece| {
-            if let Some(hasher) = &mut early {
-                hasher.update(&piece);
-            }
-            pieces.send(piece).map_err(|_| ExpandError::ReceiverGone)?;
-            Ok(recycled.try_recv().unwrap_or_default())
-        });
-        drop(pieces);
+        let mut writer = PieceWriter { outgoing, recycled, piece: Vec::new(), hasher: early, is_cut: false };
+        let fed = feed(&mut writer);
+        let early = writer.hasher.take();
+        drop(writer);
         let untarred = untar.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        // When unpacking fails, the sending side stops for that reason. When reading fails, the archive only
-        // looks truncated. Either way, the user needs the first cause.
-        match (expanded, untarred) {
-            (Err(ExpandError::Bomb(ratio)), _) => Err(LayerError::Bomb(ratio)),
-            (Err(ExpandError::Read(source)), _) => Err(LayerError::Read(source)),
-            (_, Err(error)) => Err(LayerError::Unpack(error)),
-            (Err(ExpandError::ReceiverGone), Ok(_)) => {
-                Err(LayerError::Read(io::ErrorKind::BrokenPipe.into()))
-            }
-            (Ok((compression, tee)), Ok((content, reader))) => {
-                let hash = early.or(reader.hasher).unwrap_or_default().finalize();
-                let (diff_id, tar_size) = (Digest::from_bytes(hash.into()), reader.length);
-                Ok((UnpackedLayer { diff_id, tar_size, compression, content }, tee))
-            }
-        }
+        let layer = untarred.map(|(content, reader)| {
+            let diff_id = Digest::from_bytes(early.or(reader.hasher).unwrap_or_default().finalize().into());
+            UnpackedLayer { diff_id, tar_size: reader.length, compression, content }
+        });
+        (fed, layer)
     })
 }
 
@@ -212,7 +243,7 @@ fn expand<S: Read>(
     mut decoder: Decoder<Tee<S>>,
     limits: &Limits,
     mut take: impl FnMut(Vec<u8>) -> Result<Vec<u8>, ExpandError>,
-) -> Result<(Compression, Tee<S>), ExpandError> {
+) -> Result<Tee<S>, ExpandError> {
     let mut total = 0u64;
     let mut piece = vec![0; PIECE];
     loop {
@@ -231,7 +262,7 @@ fn expand<S: Read>(
             return Err(ExpandError::Bomb(limits.ratio));
         }
         if filled == 0 {
-            return Ok((decoder.compression(), decoder.into_inner()));
+            return Ok(decoder.into_inner());
         }
         piece.truncate(filled);
         piece = take(piece)?;
@@ -287,7 +318,9 @@ impl<S: Read> Decoder<S> {
         // One read may give less than the magic number.
         source.by_ref().take(Compression::TELLING).read_to_end(&mut start)?;
         let compression = Compression::detect(&start);
-        let source = BufReader::with_capacity(PIECE, io::Cursor::new(start).chain(source));
+        // Only decompressors need a buffer. Plain bytes would just be copied once more.
+        let buffer = if compression == Compression::None { 0 } else { PIECE };
+        let source = BufReader::with_capacity(buffer, io::Cursor::new(start).chain(source));
         Ok(match compression {
             Compression::None => Decoder::Plain(source),
             Compression::Gzip => Decoder::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(source))),
@@ -375,6 +408,52 @@ impl<S: Read> Read for Expanded<S> {
             return Err(io::Error::other(format!("it expands to more than {ratio} times its packed size")));
         }
         Ok(count)
+    }
+}
+
+/// The feeding end of the channel. With a hasher, it hashes each piece as it leaves.
+struct PieceWriter {
+    outgoing: SyncSender<Vec<u8>>,
+    recycled: Receiver<Vec<u8>>,
+    /// What was written and has not left yet.
+    piece: Vec<u8>,
+    hasher: Option<Sha256>,
+    /// The tar thread has ended.
+    is_cut: bool,
+}
+
+impl PieceWriter {
+    /// Hands a piece over, and gives a buffer for the next one.
+    fn pass(&mut self, piece: Vec<u8>) -> io::Result<Vec<u8>> {
+        if let Some(hasher) = &mut self.hasher {
+            hasher.update(&piece);
+        }
+        self.is_cut = self.outgoing.send(piece).is_err();
+        if self.is_cut {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+        Ok(self.recycled.try_recv().unwrap_or_else(|_| Vec::with_capacity(PIECE)))
+    }
+}
+
+impl Write for PieceWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.piece.len() == PIECE {
+            self.flush()?;
+        }
+        let count = bytes.len().min(PIECE - self.piece.len());
+        self.piece.extend_from_slice(&bytes[..count]);
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        // An empty piece would look like the end.
+        if !self.piece.is_empty() {
+            let piece = std::mem::take(&mut self.piece);
+            self.piece = self.pass(piece)?;
+            self.piece.clear();
+        }
+        Ok(())
     }
 }
 
