@@ -1,10 +1,7 @@
 //! The errors of the runtime, and how they are reported: a chain of sentences, and the exit code that a shell
 //! expects.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::{io, path::PathBuf};
 
 use gantry_linux::{
     cgroup::CgroupError, dbus::DbusError, mount::MountError, root::RootError, seccomp::CompileError,
@@ -281,20 +278,6 @@ impl<T> Act<T> for std::result::Result<T, gantry_linux::netlink::Error> {
 impl<T> Act<T> for std::result::Result<T, RootError> {
     fn act(self, words: impl FnOnce() -> String) -> Result<T> {
         self.map_err(|source| Error::Path { act: words(), source })
-    }
-}
-
-/// Writes a small file so that it is whole or absent, even after a power failure.
-pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    use std::io::Write;
-    let temporary = path.with_extension("tmp");
-    let mut file = std::fs::File::create(&temporary)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&temporary, path)?;
-    match path.parent() {
-        Some(parent) => std::fs::File::open(parent)?.sync_all(),
-        None => Ok(()),
     }
 }
 

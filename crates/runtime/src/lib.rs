@@ -56,6 +56,7 @@ pub mod program;
 pub mod protect;
 pub mod resctrl;
 pub mod rootless;
+mod small_file;
 pub mod stage;
 pub mod start_socket;
 pub mod state;

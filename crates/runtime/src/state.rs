@@ -301,10 +301,7 @@ fn save_in(folder: &Path, shown: &Path, record: &Record) -> Result<()> {
     const NAME: &str = "state.json";
     let path = shown.join(NAME);
     let bytes = serde_json::to_vec(record).map_err(|source| Error::State { path: path.clone(), source })?;
-    let temporary = folder.join("state.tmp");
-    fs::write(&temporary, bytes)
-        .and_then(|()| fs::rename(&temporary, folder.join(NAME)))
-        .act(|| format!("write {}", path.display()))
+    crate::small_file::write(&folder.join(NAME), &bytes).act(|| format!("write {}", path.display()))
 }
 
 fn load_from(folder: &Path, shown: &Path, id: &str) -> Result<Record> {

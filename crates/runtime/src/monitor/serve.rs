@@ -32,8 +32,8 @@ use super::{
 };
 use crate::{
     clock,
-    error::{Act, Error, Result, write_durably},
-    init, start_socket,
+    error::{Act, Error, Result},
+    init, small_file, start_socket,
 };
 
 /// How readily the kernel kills a monitor when memory runs out: later than its container, sooner than the
@@ -504,7 +504,10 @@ impl Monitor {
     fn remember(&self, status: &ExitStatus) {
         let path = self.folder.join(EXIT_FILE);
         let written = serde_json::to_vec(status).map_err(std::io::Error::from);
-        if let Err(error) = written.and_then(|bytes| write_durably(&path, &bytes)) {
+        // An engine that listens puts the end into its own records.
+        let is_heard = self.clients.iter().next().is_some();
+        let write = if is_heard { small_file::write } else { small_file::write_durably };
+        if let Err(error) = written.and_then(|bytes| write(&path, &bytes)) {
             // The clients still get their frames. The rest can only go to monitor.log.
             eprintln!("gantry-runtime: write {}: {error}", path.display());
         }
