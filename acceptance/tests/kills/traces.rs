@@ -41,6 +41,7 @@ pub fn compare(nodes: &Nodes) -> Result<(), String> {
     for empty in ["leaving", "trash", "images/tmp", "images/trash"] {
         same(empty, names(&data.join(empty)), &Names::new())?;
     }
+    same("trash of the run folder", names(&run.join("trash")), &Names::new())?;
     same("network namespaces", names(&run.join("network/netns")), &known.running)?;
     let sandboxes = known.running.iter().map(|id| format!("{id}.json")).collect();
     same("records of sandboxes", names(&run.join("network/sandboxes")), &sandboxes)?;

@@ -131,9 +131,15 @@ impl Containers {
 
     /// All containers, the newest first.
     pub fn list(&self) -> Vec<ContainerView> {
-        let mut list: Vec<ContainerView> = self.directory.all().iter().map(|c| self.view(c)).collect();
+        let mut list: Vec<ContainerView> = self.each().collect();
         list.sort_by(|a, b| b.created.cmp(&a.created).then_with(|| a.id.cmp(&b.id)));
         list
+    }
+
+    /// All containers in any order. Each is copied when its turn comes, so thousands need the memory of one.
+    pub fn each(&self) -> impl Iterator<Item = ContainerView> + Send + use<> {
+        let this = self.clone();
+        self.directory.all().into_iter().map(move |container| this.view(&container))
     }
 
     /// Finds a container by one of its labels. Copies only this one, however many containers there are.

@@ -5,7 +5,7 @@ use crate::claims::Claims;
 use crate::config::{EngineConfig, OWN_RUNTIMES, RuntimeEntry, RuntimeKind};
 use crate::error::{Error, Result, io};
 use crate::events::{Event, EventLog};
-use crate::folders::make_private;
+use crate::folders::{make_private, remove_small};
 use crate::record::{Kept, Records};
 use crate::turns::Turns;
 use crate::view::Confinement;
@@ -30,6 +30,8 @@ pub(crate) struct Context {
     /// Ends the engine's background work.
     pub closing: CancellationToken,
     pub trash: Trash,
+    /// For the folders of monitors, which may be on another file system.
+    pub run_trash: Trash,
     /// The monitor's executable on its own read-only mount, so that a monitor need not protect itself at
     /// every start.
     _monitor: Option<OwnedFd>,
@@ -54,6 +56,17 @@ pub(crate) fn random_id() -> Result<String> {
     Ok(ContainerId::from_random(bytes).into())
 }
 
+fn open_trash(folder: &Path) -> Result<Trash> {
+    Trash::open(folder.join("trash"))
+        .map_err(|error| io("open trash in", folder)(std::io::Error::other(crate::error::whole(&error))))
+}
+
+fn discard(trash: &Trash, folder: &Path) -> Result<()> {
+    trash
+        .discard(folder)
+        .map_err(|error| io("discard", folder)(std::io::Error::other(crate::error::whole(&error))))
+}
+
 impl Context {
     /// Creates the folders, and reads the database.
     pub fn open(mut config: EngineConfig, images: Arc<Store>) -> Result<(Arc<Self>, Kept)> {
@@ -73,12 +86,11 @@ impl Context {
             config.run_dir.join("c"),
             config.run_dir.join("x"),
             config.run_dir.join("f"),
+            config.run_dir.join("trash"),
         ] {
             make_private(&folder)?;
         }
-        let trash = Trash::open(config.data_dir.join("trash")).map_err(|error| {
-            io("open trash in", &config.data_dir)(std::io::Error::other(crate::error::whole(&error)))
-        })?;
+        let (trash, run_trash) = (open_trash(&config.data_dir)?, open_trash(&config.run_dir)?);
         let (records, kept) = Records::open(&config.data_dir.join("engine.redb"))?;
         let monitor = gantry_linux::process::read_only_executable(&config.monitor)
             .inspect_err(|error| {
@@ -99,6 +111,7 @@ impl Context {
             claims: Claims::default(),
             closing: CancellationToken::new(),
             trash,
+            run_trash,
             _monitor: monitor,
             monitor_program,
         };
@@ -167,9 +180,13 @@ impl Context {
 
     /// Moves a folder to the trash, from which it is deleted in the background.
     pub fn discard(&self, folder: &Path) -> Result<()> {
-        self.trash
-            .discard(folder)
-            .map_err(|error| io("discard", folder)(std::io::Error::other(crate::error::whole(&error))))
+        discard(&self.trash, folder)
+    }
+
+    /// The same for the folder of a monitor.
+    pub fn discard_run(&self, folder: &Path) -> Result<()> {
+        // A full file system may have no room for the new name.
+        discard(&self.run_trash, folder).or_else(|_| remove_small(folder))
     }
 
     /// Publishes an event.

@@ -4,7 +4,7 @@ use crate::container::Container;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::events::Event;
-use crate::record::{Record, Table};
+use crate::record::{Haste, Record, Table};
 use gantry_model::container::{ContainerStatus, NetworkMode};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -116,7 +116,7 @@ impl Directory {
 
     /// Writes a container's record and waits until it is durable.
     pub async fn save(&self, container: &Container) -> Result<()> {
-        match self.write_record(container) {
+        match self.write_record(container, Haste::Now) {
             Some(written) => written.await,
             None => Ok(()),
         }
@@ -124,15 +124,25 @@ impl Directory {
 
     /// Writes a container's record soon. The writer logs errors.
     pub fn save_soon(&self, container: &Container) {
-        drop(self.write_record(container));
+        drop(self.write_record(container, Haste::Now));
+    }
+
+    /// The same for news that the monitor's folder has too: the start or the end of a run.
+    pub fn save_later(&self, container: &Container) {
+        drop(self.write_record(container, Haste::WithNext));
     }
 
     /// The record's lock is held until the write is queued, so the newest state is written last. Nothing is
     /// written for a container that is being removed: that would bring back its record.
-    fn write_record(&self, container: &Container) -> Option<impl Future<Output = Result<()>> + Send + use<>> {
+    fn write_record(
+        &self,
+        container: &Container,
+        haste: Haste,
+    ) -> Option<impl Future<Output = Result<()>> + Send + use<>> {
         let record = container.record();
         let is_going = record.state.status == ContainerStatus::Removing;
-        (!is_going).then(|| self.context.records.put(Table::Containers, container.id.as_str(), &*record))
+        (!is_going)
+            .then(|| self.context.records.put_with(haste, Table::Containers, container.id.as_str(), &*record))
     }
 
     /// Publishes an event about a container, with its labels, name and image.

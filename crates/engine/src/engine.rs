@@ -149,6 +149,7 @@ impl Engine {
     /// Waits until the disk has the room of all containers and volumes that were removed. Blocks.
     pub fn await_trash(&self) {
         self.context.trash.await_empty();
+        self.context.run_trash.await_empty();
     }
 
     /// The places of the host that containers and volumes name by their paths, with links resolved. One of them may lie in a volume,

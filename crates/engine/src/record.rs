@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError, mpsc};
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 /// Version of the documents. Older ones are converted when they are read, and newer ones are refused.
@@ -220,8 +221,21 @@ struct Change {
     key: String,
     /// `None` removes the record.
     value: Option<Vec<u8>>,
+    haste: Haste,
     done: oneshot::Sender<std::result::Result<(), String>>,
 }
+
+/// When a change is committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Haste {
+    /// At once.
+    Now,
+    /// With the next change that can't wait, or after [`LINGER`].
+    WithNext,
+}
+
+/// The whole run of a short program and its removal fit into this time, so they share one commit.
+const LINGER: Duration = Duration::from_millis(10);
 
 /// The database of one engine.
 #[derive(Debug)]
@@ -275,11 +289,22 @@ impl Records {
         key: &str,
         document: &T,
     ) -> impl Future<Output = Result<()>> + Send + use<T> {
+        self.put_with(Haste::Now, table, key, document)
+    }
+
+    /// The same for a document that may wait for others.
+    pub fn put_with<T: Serialize>(
+        &self,
+        haste: Haste,
+        table: Table,
+        key: &str,
+        document: &T,
+    ) -> impl Future<Output = Result<()>> + Send + use<T> {
         let value = serde_json::to_vec(document)
             .map_err(|source| Error::Document { act: format!("write the record of {key}"), source });
         let (done, ended) = oneshot::channel();
         let queued = value.map(|value| {
-            self.send(Change { table, key: key.to_owned(), value: Some(value), done });
+            self.send(Change { table, key: key.to_owned(), value: Some(value), haste, done });
         });
         async move {
             queued?;
@@ -290,7 +315,7 @@ impl Records {
     /// Removes a document. The future resolves when that is on disk.
     pub fn remove(&self, table: Table, key: &str) -> impl Future<Output = Result<()>> + Send + use<> {
         let (done, ended) = oneshot::channel();
-        self.send(Change { table, key: key.to_owned(), value: None, done });
+        self.send(Change { table, key: key.to_owned(), value: None, haste: Haste::Now, done });
         committed(ended)
     }
 
@@ -373,8 +398,7 @@ fn load<T>(
 /// Commits all pending changes in one transaction, and repeats this until the queue is closed.
 fn write_all(database: &Database, changes: &mpsc::Receiver<Change>) {
     while let Ok(first) = changes.recv() {
-        let mut batch = vec![first];
-        batch.extend(changes.try_iter());
+        let batch = gather(first, changes, LINGER);
         let outcome = commit(database, &batch).map_err(|error| error.to_string());
         if let Err(error) = &outcome {
             tracing::error!(%error, "write the engine's records");
@@ -383,6 +407,19 @@ fn write_all(database: &Database, changes: &mpsc::Receiver<Change>) {
             let _ = change.done.send(outcome.clone());
         }
     }
+}
+
+/// The changes of one commit.
+fn gather(first: Change, changes: &mpsc::Receiver<Change>, linger: Duration) -> Vec<Change> {
+    let (mut batch, until) = (vec![first], Instant::now() + linger);
+    while batch.last().is_some_and(|last| last.haste == Haste::WithNext)
+        && let Some(left) = until.checked_duration_since(Instant::now())
+        && let Ok(next) = changes.recv_timeout(left)
+    {
+        batch.push(next);
+    }
+    batch.extend(changes.try_iter());
+    batch
 }
 
 fn commit(database: &Database, batch: &[Change]) -> std::result::Result<(), redb::Error> {
@@ -401,6 +438,22 @@ fn commit(database: &Database, batch: &[Change]) -> std::result::Result<(), redb
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_change_without_haste_waits_for_the_next_one_but_not_for_ever() {
+        let change = |haste| {
+            let done = oneshot::channel().0;
+            Change { table: Table::Containers, key: String::new(), value: None, haste, done }
+        };
+        let (queue, changes) = mpsc::sync_channel(0);
+        let hour = Duration::from_secs(3600);
+        assert_eq!(gather(change(Haste::Now), &changes, hour).len(), 1);
+        assert_eq!(gather(change(Haste::WithNext), &changes, LINGER).len(), 1);
+        std::thread::scope(|scope| {
+            scope.spawn(|| [Haste::WithNext, Haste::Now].map(|haste| queue.send(change(haste)).is_ok()));
+            assert_eq!(gather(change(Haste::WithNext), &changes, hour).len(), 3);
+        });
+    }
 
     #[tokio::test]
     async fn what_was_written_is_there_after_opening_again() {

@@ -62,6 +62,10 @@ impl Containers {
             ContainerStatus::Created | ContainerStatus::Exited | ContainerStatus::Restarting => {}
         }
         container.call_off_restart();
+        if container.record().has_run {
+            // The start replaces the monitor's folder, which may be the only place that knows the last end. The writer logs errors.
+            let _ = self.directory.save(container).await;
+        }
         {
             let mut record = container.record();
             record.stopped_by_user = false;
@@ -136,7 +140,7 @@ impl Containers {
         }
         self.adopt(container, launched);
         self.protect_memory(container);
-        self.directory.save_soon(container);
+        self.directory.save_later(container);
         self.directory.event(container, "start", &[]);
     }
 
@@ -168,7 +172,7 @@ impl Containers {
         self.start_health(container, &run);
     }
 
-    /// Waits for the end of a run.
+    /// Waits for the end of a run. Each container has this future for its whole life, so the large steps are boxed.
     async fn watch(self, container: Arc<Container>, run: Run, stream: UnixStream) {
         let told = tokio::select! {
             told = monitor::wait_exit(stream) => told,
@@ -176,7 +180,7 @@ impl Containers {
         };
         let status = match told {
             Some(status) => status,
-            None => match self.exit_of(&container, &run).await {
+            None => match Box::pin(self.exit_of(&container, &run)).await {
                 Some(status) => status,
                 None => return,
             },
@@ -184,7 +188,7 @@ impl Containers {
         let _operation = container.operation.lock().await;
         // If this is no longer the present run, someone else has already recorded its end.
         if container.run().is_some_and(|now| now.is(&run)) {
-            self.ended(&container, status).await;
+            Box::pin(self.ended(&container, status)).await;
         }
     }
 
@@ -277,7 +281,12 @@ impl Containers {
             }
             return;
         }
-        self.directory.save_soon(container);
+        // The monitor's folder does not say who wanted the end.
+        if container.record().stopped_by_user {
+            self.directory.save_soon(container);
+        } else {
+            self.directory.save_later(container);
+        }
         container.life.send_modify(|life| {
             life.exits += 1;
             life.running = false;

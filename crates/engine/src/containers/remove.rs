@@ -8,7 +8,7 @@ use crate::context::blocking;
 use crate::error::{Error, ErrorKind, Result};
 use crate::events::Event;
 use crate::filter;
-use crate::folders::{remove_small, tree_size};
+use crate::folders::tree_size;
 use crate::record::Table;
 use crate::request::{Filters, Pruned, RemoveOptions, Size};
 use crate::run::Run;
@@ -161,8 +161,7 @@ impl Containers {
             this.context.images.note_container_use(id.as_str(), used);
             let rootfs = this.context.images.remove_rootfs(id.as_str()).map_err(image_error);
             let durable = this.context.discard(&this.context.container_folder(&id));
-            // The run folder is on another file system than the trash, and small.
-            let run = remove_small(&this.context.run_folder(id.as_str()));
+            let run = this.context.discard_run(&this.context.run_folder(id.as_str()));
             rootfs.and(durable).and(run).and(this.remove_files(id.as_str()))
         })
         .await

@@ -380,7 +380,7 @@ impl Processes {
     fn ended(&self, container: &Container, exec: &Arc<Exec>, code: i32) {
         let more = [("execID", exec.id.clone()), ("exitCode", code.to_string())];
         self.directory.event(container, "exec_die", &more);
-        if let Err(error) = folders::remove_small(&self.context.exec_folder(&exec.id)) {
+        if let Err(error) = self.context.discard_run(&self.context.exec_folder(&exec.id)) {
             tracing::warn!(exec = exec.id, error = error.whole(), "remove an exec's folder");
         }
         let (processes, id) = (self.clone(), exec.id.clone());
