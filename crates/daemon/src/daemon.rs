@@ -123,14 +123,15 @@ impl Daemon {
         }
     }
 
-    /// The running containers with what they use now. A few are read at the same time.
-    pub async fn running(&self) -> Vec<(ContainerView, Stats)> {
-        let all = self.engine.containers.list().into_iter();
-        let running = all.filter(|view| view.state.status == ContainerStatus::Running);
-        let read = stream::iter(running).map(|view| async {
+    /// What `keep` takes of each running container, with what that uses now. A few are read at the same time.
+    pub async fn running<T>(&self, keep: fn(ContainerView) -> T) -> Vec<(T, Stats)> {
+        let read = stream::iter(self.engine.containers.each()).map(|view| async move {
+            if view.state.status != ContainerStatus::Running {
+                return None;
+            }
             // It may have ended meanwhile.
             let stats = self.engine.containers.stats(view.id.as_str()).await.ok()?;
-            Some((view, stats))
+            Some((keep(view), stats))
         });
         read.buffered(AT_ONCE).filter_map(std::future::ready).collect().await
     }

@@ -291,11 +291,10 @@ pub async fn record(daemon: Arc<Daemon>, stop: CancellationToken) {
 }
 
 async fn read_all(daemon: &Daemon) {
-    let running = daemon.running().await;
+    let running = daemon.running(|view| (view.id.to_string(), Subject::service_of(&view))).await;
     let machine = machine::read();
-    let running =
-        running.iter().map(|(view, stats)| (view.id.to_string(), Subject::service_of(view), stats.into()));
-    let known = daemon.engine.containers.list().iter().map(|view| view.id.to_string()).collect();
+    let running = running.into_iter().map(|((id, service), stats)| (id, service, (&stats).into()));
+    let known = daemon.engine.containers.each().map(|view| view.id.to_string()).collect();
     let now = (Instant::now(), u32::try_from(Timestamp::now().as_second()).unwrap_or_default());
     let mut volumes = daemon.history.volumes.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let exists = |name: &str| daemon.engine.volumes.get(name).is_ok();

@@ -22,7 +22,7 @@ pub fn look(daemon: &Daemon, rules: &Rules) -> Vec<Alert> {
     alerts.extend(refused(daemon));
     alerts.extend(job_trace(daemon));
     alerts.extend(faults(daemon));
-    alerts.extend(daemon.engine.containers.list().iter().filter_map(|view| container(view, limits)));
+    alerts.extend(daemon.engine.containers.each().filter_map(|view| container(&view, limits)));
     alerts.retain(|alert| rules.has(&alert.rule));
     alerts
 }

@@ -19,6 +19,7 @@ use gantry_model::container::MountSource;
 use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, Port};
 use gantry_model::digest::Digest;
 use gantry_model::function::Function;
+use gantry_model::id::ContainerId;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{ContainerSpec, Hooks, PullPolicy, RestartCondition};
 use gantry_model::task::TaskContainerStatus;
@@ -96,6 +97,14 @@ pub(super) struct Controller {
     said_goodbye: AtomicBool,
 }
 
+/// The containers whose namespaces a container shares.
+fn owners(own: &ContainerView) -> Vec<String> {
+    let network = if let NetworkMode::Container(id) = &own.spec.network { Some(id) } else { None };
+    let ipc = if let Some(IpcMode::Container(id)) = &own.spec.ipc { Some(id) } else { None };
+    let pid = if let PidMode::Container(id) = &own.spec.pid { Some(id) } else { None };
+    [network, ipc, pid].into_iter().flatten().cloned().collect()
+}
+
 /// The container of another service on this node with which a task shares something: the one with the same
 /// slot, if there is one.
 pub(super) fn company(engine: &Engine, service: &str, slot: u64) -> Result<String, SpecError> {
@@ -157,13 +166,9 @@ impl Controller {
     }
 
     /// Returns when a container has ended whose namespaces this one shares. It is cut off then.
-    async fn abandoned(&self, own: &ContainerView) {
-        let network = if let NetworkMode::Container(id) = &own.spec.network { Some(id) } else { None };
-        let ipc = if let Some(IpcMode::Container(id)) = &own.spec.ipc { Some(id) } else { None };
-        let pid = if let PidMode::Container(id) = &own.spec.pid { Some(id) } else { None };
-        let mut ends: FuturesUnordered<_> = [network, ipc, pid]
-            .into_iter()
-            .flatten()
+    async fn abandoned(&self, owners: &[String]) {
+        let mut ends: FuturesUnordered<_> = owners
+            .iter()
             .map(|id| async {
                 if let Ok(wait) = self.engine.containers.wait(id, WaitCondition::NotRunning) {
                     let _how = wait.done().await;
@@ -258,7 +263,7 @@ impl Controller {
                     .get(LABEL_TASK_ID)
                     .is_some_and(|id| *id != *self.context.task.id.as_str())
         };
-        let others = self.engine.containers.list().into_iter().filter(is_other);
+        let others = self.engine.containers.each().filter(is_other);
         let open: BTreeSet<u16> = others.flat_map(|view| listening::open(view.state.pid, ports)).collect();
         open.into_iter().collect()
     }
@@ -327,11 +332,11 @@ impl Controller {
     }
 
     /// Stops a container that is of no use any more.
-    async fn put_down(&self, view: &ContainerView) {
-        if let Err(error) = self.engine.containers.stop(view.id.as_str(), None, None).await
+    async fn put_down(&self, id: &ContainerId) {
+        if let Err(error) = self.engine.containers.stop(id.as_str(), None, None).await
             && error.kind() != ErrorKind::NotModified
         {
-            tracing::warn!(container = view.id.short(), error = error.whole(), "stop a useless container");
+            tracing::warn!(container = id.short(), error = error.whole(), "stop a useless container");
         }
     }
 
@@ -339,7 +344,7 @@ impl Controller {
     async fn give_up(&self, view: &ContainerView) -> TaskError {
         let last = view.state.health.as_ref().and_then(|health| health.log.last());
         let output = last.map(|check| check.output.trim().to_owned()).unwrap_or_default();
-        self.put_down(view).await;
+        self.put_down(&view.id).await;
         match output.as_str() {
             "" => TaskError("task: unhealthy container".to_owned()),
             output => TaskError(format!("task: unhealthy container: the last check said: {output}")),
@@ -372,7 +377,7 @@ impl Controller {
     }
 
     /// Returns when the container becomes unhealthy. One that would not be replaced is left alone.
-    async fn unhealthy(&self, id: &str) -> ContainerView {
+    async fn unhealthy(&self, id: &str) -> Box<ContainerView> {
         if self.runs_once() {
             return std::future::pending().await;
         }
@@ -382,7 +387,7 @@ impl Controller {
                 && view.state.status == ContainerStatus::Running
                 && view.state.health.as_ref().is_some_and(|health| health.status == HealthStatus::Unhealthy)
             {
-                return view;
+                return Box::new(view);
             }
             match changes.next().await {
                 Some(_) => {}
@@ -606,18 +611,20 @@ impl TaskController for Controller {
     }
 
     async fn wait(&self) -> Result<TaskExit, TaskError> {
-        let view = self.needed()?;
+        // This future lives as long as the task. So it keeps no view, and the large steps are boxed.
+        let view = Box::new(self.needed()?);
         if view.state.status == ContainerStatus::Running {
             // An earlier daemon may have started it.
-            self.open(&view).await?;
+            Box::pin(self.open(&view)).await?;
         }
-        let id = view.id.to_string();
+        let (id, owners, has_check) = (view.id.clone(), owners(&view), view.spec.program.health.is_some());
+        drop(view);
         // Whoever stops the container must not see that as its own end.
         tokio::select! {
-            exit = self.ended(&id) => exit,
-            view = self.unhealthy(&id) => Err(self.give_up(&view).await),
-            () = self.abandoned(&view) => {
-                self.put_down(&view).await;
+            exit = self.ended(id.as_str()) => exit,
+            view = self.unhealthy(id.as_str()), if has_check => Err(Box::pin(self.give_up(&view)).await),
+            () = self.abandoned(&owners) => {
+                Box::pin(self.put_down(&id)).await;
                 Err(TaskError("the container has ended whose namespaces this one shares".to_owned()))
             }
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// Adds the running tasks of each service to its load.
 pub async fn add(engine: &Engine, mut loads: Vec<ServiceLoad>) -> Vec<ServiceLoad> {
-    for view in engine.containers.list() {
+    for view in engine.containers.each() {
         let label = |key: &str| view.spec.program.labels.get(key).map(String::as_str);
         let of_service =
             |load: &&mut ServiceLoad| label(LABEL_SERVICE_ID).is_some_and(|id| id == load.service.as_str());

@@ -29,7 +29,7 @@ pub async fn measure_volumes(daemon: Arc<Daemon>, stop: CancellationToken) {
 }
 
 fn in_use(daemon: &Daemon) -> BTreeSet<String> {
-    let all = daemon.engine.containers.list().into_iter();
+    let all = daemon.engine.containers.each();
     let mounts =
         all.filter(|view| view.state.status == ContainerStatus::Running).flat_map(|view| view.mounts);
     mounts.filter(|mount| mount.r#type == "volume").map(|mount| mount.name).collect()

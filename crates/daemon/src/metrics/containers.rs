@@ -37,7 +37,7 @@ fn parts<'a, I: Iterator<Item = (String, f64)>>(
 
 /// All of them. Of too many containers the oldest are named, so that series don't come and go.
 pub async fn figures(daemon: &Daemon) -> Vec<Figure> {
-    let mut running = daemon.running().await;
+    let mut running = daemon.running(|view| view).await;
     running.sort_by_key(|(view, _)| view.created);
     let left_out = bound(&mut running, "gantry_containers_left_out");
     let all: Vec<Used> = running

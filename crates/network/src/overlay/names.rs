@@ -5,7 +5,7 @@ use crate::resolver::protocol::{Zone, ZoneChange};
 use gantry_model::overlay::{OverlayEndpoint, OverlayNetwork, ServiceVip};
 use gantry_model::shared::Shared;
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 
 /// Prefix of a service's name if its tasks are meant.
@@ -21,7 +21,7 @@ pub fn change(old: &OverlayNetwork, new: &OverlayNetwork) -> ZoneChange {
     if old.name != new.name {
         return ZoneChange::between(&zone(old), &zone(new));
     }
-    let (mut names, mut addresses) = (HashSet::new(), HashSet::new());
+    let (mut names, mut addresses) = (BTreeSet::new(), BTreeSet::new());
     for endpoint in differing(&old.endpoints, &new.endpoints) {
         names.extend(endpoint.names.iter().map(|name| lower(name)));
         addresses.extend(endpoint.addresses.iter().copied());
@@ -35,8 +35,8 @@ pub fn change(old: &OverlayNetwork, new: &OverlayNetwork) -> ZoneChange {
     }
     // A service can be looked up by its name and by `tasks.` with its name. A change that affects one of them
     // affects both.
-    let affected: HashSet<&str> = names.iter().map(|name| name.trim_start_matches(TASKS)).collect();
-    let is_affected = |name: &str| affected.contains(name.trim_start_matches(TASKS));
+    let affected: BTreeSet<&str> = names.iter().map(|name| without_tasks(name)).collect();
+    let is_affected = |name: &str| affected.contains(without_tasks(name));
     let has = |address: &IpAddr| addresses.contains(address);
     ZoneChange::between(&part(old, is_affected, has), &part(new, is_affected, has))
 }
@@ -53,6 +53,14 @@ fn differing<'l, T>(old: &'l [Shared<T>], new: &'l [Shared<T>]) -> impl Iterator
         (old.iter().map(place).collect(), new.iter().map(place).collect());
     let gone = old.iter().filter(move |item| !now.contains(&place(item)));
     gone.chain(new.iter().filter(move |item| !before.contains(&place(item))))
+}
+
+/// This is asked for each name of the network, and `trim_start_matches` would prepare a search each time.
+fn without_tasks(mut name: &str) -> &str {
+    while let Some(rest) = name.strip_prefix(TASKS) {
+        name = rest;
+    }
+    name
 }
 
 fn lower(name: &str) -> Cow<'_, str> {
