@@ -3,6 +3,7 @@
 
 pub mod api;
 pub mod applications;
+pub mod before;
 pub mod build;
 pub mod burst;
 pub mod classes;

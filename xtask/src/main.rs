@@ -35,7 +35,8 @@ const USAGE: &str = "cargo xtask COMMAND
                    the whole engine with quotas and AppArmor or with SELinux: engine, engine-selinux; or parts of the names of programs or cases
   bench [NAME…]    tables with both sides from one run; names: runtime, engine, rootless, images, build, applications, network, memory,
                    router, functions, day, jobs, resting (100 000 jobs), services, burst, plugins, planner, cluster, hundred, starts (with --count N, default 10000: containers in a row),
-                   switching (or its parts switching-pulls, switching-logs, switching-idle), syslog, s3 (or s3-pulls, s3-pushes)
+                   switching (or its parts switching-pulls, switching-logs, switching-idle), syslog, s3 (or s3-pulls, s3-pushes);
+                   only if named: thousand (services, with 5000 tasks), before (in turn with the build that GANTRY_BEFORE names)
   fuzz [TARGET…]   random input for what reads foreign bytes, --seconds N for each target (60)";
 
 fn main() -> ExitCode {

@@ -34,7 +34,7 @@ pub fn run() -> Result<(), String> {
         let begun = Instant::now();
         while count < size {
             count += 1;
-            create(&nodes, &socket, &format!("s{count}"))?;
+            create(&nodes, &socket, &format!("s{count}"), "crowded", 1)?;
         }
         until_running(&socket, count)?;
         let filled = begun.elapsed();
@@ -49,7 +49,7 @@ pub fn run() -> Result<(), String> {
             let (name, mut took) = (format!("s{count}"), Duration::ZERO);
             let spent = cost(&nodes, || {
                 let begun = Instant::now();
-                create(&nodes, &socket, &name)?;
+                create(&nodes, &socket, &name, "crowded", 1)?;
                 while running(&socket, &name)? < 1 {
                     std::thread::sleep(Duration::from_millis(10));
                 }
@@ -62,15 +62,11 @@ pub fn run() -> Result<(), String> {
             costs.push(spent.saturating_sub(at_rest));
         }
         let (time, cost) = (super::median_ms(&mut times), super::median_ms(&mut costs));
-        let resident: u64 = memory::sum(
-            &memory::processes_with(&format!("{}/node1.sock", name(&nodes))),
-            memory::Part::Resident,
-        );
         rows.push(vec![
             size.to_string(),
             format!("{time:.0}"),
             format!("{cost:.0}"),
-            (resident / 1024).to_string(),
+            resident_mib(&nodes, 1).to_string(),
             format!("{:.0}", filled.as_secs_f64()),
         ]);
         seen.push(time);
@@ -84,14 +80,46 @@ pub fn run() -> Result<(), String> {
     Ok(())
 }
 
+/// Prints the memory of three daemons that manage and run a thousand services with five tasks each. They are spread over ten
+/// networks, because a bridge has at most 1023 ports.
+pub fn thousand() -> Result<(), String> {
+    let nodes = up_with_image("bench", 3);
+    let (socket, begun) = (nodes.docker(1).socket().to_owned(), Instant::now());
+    for network in 0..10 {
+        nodes
+            .docker(1)
+            .ok(&format!("network create -d overlay --subnet 10.{}.0.0/16 n{network}", 100 + network));
+        for service in 0..100 {
+            create(&nodes, &socket, &format!("s{network}-{service}"), &format!("n{network}"), 5)?;
+        }
+        until_running(&socket, (network + 1) * 100)?;
+    }
+    println!("1000 services with 5000 tasks run after {:.0} s", begun.elapsed().as_secs_f64());
+    let row = |when: &str| {
+        let sizes = (1..=3).map(|node| resident_mib(&nodes, node).to_string());
+        std::iter::once(when.to_owned()).chain(sizes).collect()
+    };
+    let first = row("at once");
+    std::thread::sleep(Duration::from_secs(30));
+    table(&["daemon, MiB", "node 1", "node 2", "node 3"], &[first, row("after 30 s")]);
+    Ok(())
+}
+
+fn resident_mib(nodes: &Nodes, node: usize) -> u64 {
+    let daemon = memory::processes_with(&format!("{}/node{node}.sock", name(nodes)));
+    memory::sum(&daemon, memory::Part::Resident) / 1024
+}
+
 fn name(nodes: &Nodes) -> String {
     nodes.playground().name.clone()
 }
 
-fn create(nodes: &Nodes, socket: &Path, name: &str) -> Result<(), String> {
+fn create(nodes: &Nodes, socket: &Path, name: &str, network: &str, replicas: usize) -> Result<(), String> {
     let container = json!({"Image": image(nodes), "Args": ["/bin/sleep", "100000"]});
-    let template = json!({"ContainerSpec": container, "Networks": [{"Target": "crowded"}]});
-    api::call(socket, "POST", "/services/create", &json!({"Name": name, "TaskTemplate": template})).map(drop)
+    let template = json!({"ContainerSpec": container, "Networks": [{"Target": network}]});
+    let service =
+        json!({"Name": name, "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": replicas}}});
+    api::call(socket, "POST", "/services/create", &service).map(drop)
 }
 
 fn running(socket: &Path, service: &str) -> Result<usize, String> {
@@ -101,12 +129,14 @@ fn running(socket: &Path, service: &str) -> Result<usize, String> {
     Ok(tasks.as_array().map_or(0, |tasks| tasks.iter().filter(state).count()))
 }
 
-/// Waits until this many services have a running task.
+/// Waits until this many services have all their tasks running.
 fn until_running(socket: &Path, count: usize) -> Result<(), String> {
     let begun = Instant::now();
     loop {
         let services = api::call(socket, "GET", "/services?status=true", &Value::Null)?.json();
-        let runs = |service: &&Value| service["ServiceStatus"]["RunningTasks"] == 1;
+        let runs = |service: &&Value| {
+            service["ServiceStatus"]["RunningTasks"] == service["Spec"]["Mode"]["Replicated"]["Replicas"]
+        };
         let running = services.as_array().map_or(0, |services| services.iter().filter(runs).count());
         if running >= count {
             return Ok(());

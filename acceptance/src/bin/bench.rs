@@ -2,8 +2,8 @@
 //! fail for being slow.
 
 use acceptance::bench::{
-    applications, build, burst, classes, day, engine, functions, handover, hundred, images, jobs, memory,
-    network, plugins, rights, rootless, router, runtime, s3, services, starts, switching, syslog,
+    applications, before, build, burst, classes, day, engine, functions, handover, hundred, images, jobs,
+    memory, network, plugins, rights, rootless, router, runtime, s3, services, starts, switching, syslog,
 };
 use std::process::ExitCode;
 
@@ -37,8 +37,10 @@ const ALL: &[Bench] = &[
     ("rights", rights::run),
 ];
 
-/// Parts of benchmarks, which run alone only if they are named.
+/// These run only if they are named: parts of other benchmarks, and those that need an older build or many minutes.
 const PARTS: &[Bench] = &[
+    ("before", before::run),
+    ("thousand", services::thousand),
     ("switching-pulls", switching::pulls),
     ("switching-logs", switching::logs),
     ("switching-idle", switching::idle),

@@ -1,0 +1,78 @@
+//! The life of a container and an exec, in turn with the older build whose `gantry` is named by `GANTRY_BEFORE`.
+
+use super::engine::import;
+use super::{api, median_ms, table, timed};
+use crate::docker::Docker;
+use crate::image;
+use crate::nodes::{Nodes, Setup};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const ROUNDS: usize = 20;
+/// A side does so many in a row, so it pays for the work that it leaves to the background.
+const IN_A_ROW: usize = 10;
+/// What is left of that work ends within this time, before the other side begins.
+const REST: Duration = Duration::from_millis(100);
+
+type Case = (&'static str, fn(&Docker) -> Result<(), String>);
+
+const CASES: [Case; 4] = [
+    ("create + start + wait + remove over the API", |docker| {
+        api::whole_life(docker.socket(), "bench:1", "short")
+    }),
+    ("exec of /bin/true over the API", exec),
+    ("docker exec of /bin/true", |docker| by_client(docker, "exec host /bin/true")),
+    // It starts no process, so this is nearly all the client's own time.
+    ("docker port, for comparison", |docker| by_client(docker, "port host")),
+];
+
+/// Measures and prints the result.
+pub fn run() -> Result<(), String> {
+    let before = std::env::var_os("GANTRY_BEFORE").ok_or("GANTRY_BEFORE must name the older gantry")?;
+    let sides = [Setup::new("before", 1).run_by(before.into()).up(), Nodes::up("bench", 1)];
+    for nodes in &sides {
+        let archive = nodes.path("bench.tar");
+        std::fs::write(&archive, image::sample_rootfs())
+            .map_err(|e| format!("write {}: {e}", archive.display()))?;
+        import(nodes.docker(1).socket(), &archive, &nodes.path(""))?;
+        nodes.docker(1).ok("run -d --name host bench:1 /bin/sleep 100000");
+    }
+    let mut rows = Vec::new();
+    for (name, case) in CASES {
+        let mut times = [Vec::new(), Vec::new()];
+        for _ in 0..ROUNDS {
+            for (nodes, times) in sides.iter().zip(&mut times) {
+                for _ in 0..IN_A_ROW {
+                    times.push(timed(|| case(nodes.docker(1)))?);
+                }
+                std::thread::sleep(REST);
+            }
+        }
+        let [before, now] = times.map(|mut times| median_ms(&mut times));
+        rows.push(vec![
+            name.to_owned(),
+            format!("{before:.1}"),
+            format!("{now:.1}"),
+            format!("{:.2}", now / before),
+        ]);
+    }
+    println!("{ROUNDS} rounds in turn, each {IN_A_ROW} times in a row, medians");
+    table(&["case", "before ms", "now ms", "ratio"], &rows);
+    Ok(())
+}
+
+fn by_client(docker: &Docker, line: &str) -> Result<(), String> {
+    let output = docker.command(line.split(' ')).output().map_err(|e| format!("start docker: {e}"))?;
+    if output.status.success() { Ok(()) } else { Err(format!("docker {line}: {}", output.status)) }
+}
+
+/// The requests with which `docker exec` runs a program and learns its exit code.
+fn exec(docker: &Docker) -> Result<(), String> {
+    let socket = docker.socket();
+    let config = json!({"Cmd": ["/bin/true"], "AttachStdout": true, "AttachStderr": true});
+    let created = api::call(socket, "POST", "/containers/host/exec", &config)?.json();
+    let id = created["Id"].as_str().ok_or("no id")?;
+    api::call(socket, "POST", &format!("/exec/{id}/start"), &json!({}))?;
+    let code = &api::call(socket, "GET", &format!("/exec/{id}/json"), &Value::Null)?.json()["ExitCode"];
+    if code == 0 { Ok(()) } else { Err(format!("exit code {code}")) }
+}
