@@ -122,6 +122,7 @@ impl Containers {
 
     /// Records a started process, and watches it.
     pub(crate) fn began(&self, container: &Arc<Container>, launched: Launched) {
+        let is_first = !container.record().has_run;
         {
             let mut record = container.record();
             record.has_run = true;
@@ -140,7 +141,12 @@ impl Containers {
         }
         self.adopt(container, launched);
         self.protect_memory(container);
-        self.directory.save_later(container);
+        // A later start also ends a stop by the user, or counts as a restart. The monitor's folder says neither.
+        if is_first {
+            self.directory.save_later(container);
+        } else {
+            self.directory.save_soon(container);
+        }
         self.directory.event(container, "start", &[]);
     }
 
