@@ -88,21 +88,40 @@ fn has_rules(guest: &Guest) -> bool {
     chains.iter().any(|chain| chain.table.starts_with("gantry-fault"))
 }
 
+/// A file of a process or thread in /proc; empty if that is gone.
+fn read(pid: Pid, name: &str) -> String {
+    std::fs::read_to_string(format!("/proc/{}/{name}", pid.as_raw_pid())).unwrap_or_default()
+}
+
+/// The processes or threads in a folder of /proc.
+fn pids_in(folder: &str) -> impl Iterator<Item = Pid> + use<> {
+    let entries = std::fs::read_dir(folder).expect("processes").flatten();
+    entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
+}
+
+fn parent_of(pid: Pid) -> Option<Pid> {
+    Pid::from_raw(
+        read(pid, "status").lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()?,
+    )
+}
+
+/// Stops a process, and waits until none of its threads runs.
+fn stop(pid: Pid) {
+    kill_process(pid, Signal::STOP).expect("the process");
+    wait::until("its threads have stopped", SOON, || {
+        let mut threads = pids_in(&format!("/proc/{}/task", pid.as_raw_pid()));
+        wait::that(threads.all(|thread| read(thread, "status").contains("(stopped)")), "not all")
+    });
+}
+
 /// The injectors of the third node's daemon.
 fn injector_pids(nodes: &Nodes) -> Vec<Pid> {
     let socket = nodes.docker(3).socket().display().to_string();
-    let read =
-        |pid: &str, name: &str| std::fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
-    let is_own = |pid: &String| {
-        let status = read(pid, "status");
-        let parent = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap_or_default();
-        read(pid, "cmdline") == "gantry\0injector\0" && read(parent.trim(), "cmdline").contains(&socket)
+    let is_own = |pid: &Pid| {
+        read(*pid, "cmdline") == "gantry\0injector\0"
+            && parent_of(*pid).is_some_and(|parent| read(parent, "cmdline").contains(&socket))
     };
-    let all = std::fs::read_dir("/proc")
-        .expect("processes")
-        .flatten()
-        .filter_map(|entry| entry.file_name().into_string().ok());
-    all.filter(is_own).filter_map(|pid| Pid::from_raw(pid.parse().ok()?)).collect()
+    pids_in("/proc").filter(is_own).collect()
 }
 
 fn daemon(nodes: &Nodes) {
@@ -136,10 +155,12 @@ fn injectors(nodes: &Nodes) {
 
     inject(nodes, "clock2", 1, "--target container=ticker --clock 7h");
     inject(nodes, "disk2", 1, "--target container=victim --disk-rate 512k");
+    // Neither may see the other's death. It is the daemon that is stopped for this: the kernel would continue stopped
+    // injectors when their process group loses its daemon (exit(3)).
     let pids = injector_pids(nodes);
-    signal(&pids, Signal::STOP);
-    nodes.kill_daemon(3);
+    stop(parent_of(pids[0]).expect("their daemon"));
     signal(&pids, Signal::KILL);
+    nodes.kill_daemon(3);
     assert!(victims.has_disk_limit());
     wait::until("the others store the stop", SOON, || {
         wait::that(nodes.gantry(1, &["fault", "stop", "--all"]).err.contains("node3"), "no")
