@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use gantry_model::digest::Digest;
-use sha2::{Digest as _, Sha256};
+
+use crate::hasher::Hasher;
 
 /// Content that could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -306,14 +307,14 @@ pub struct Ingest {
     store: ContentStore,
     file: File,
     path: PathBuf,
-    hasher: Sha256,
+    hasher: Hasher,
     length: u64,
     leftover: Leftover,
 }
 
 impl Ingest {
     fn new(store: ContentStore, file: File, path: PathBuf, leftover: Leftover) -> Ingest {
-        Ingest { store, file, path, hasher: Sha256::new(), length: 0, leftover }
+        Ingest { store, file, path, hasher: Hasher::default(), length: 0, leftover }
     }
 
     /// Appends bytes.
@@ -331,14 +332,14 @@ impl Ingest {
 
     /// The digest of what is there.
     pub fn digest(&self) -> Digest {
-        Digest::from_bytes(self.hasher.clone().finalize().into())
+        self.hasher.clone().finish()
     }
 
     /// Empties the blob, to start again.
     pub fn restart(&mut self) -> Result<()> {
         self.file.set_len(0).map_err(io_error("truncate", &self.path))?;
         self.file.seek(SeekFrom::Start(0)).map_err(io_error("seek", &self.path))?;
-        self.hasher = Sha256::new();
+        self.hasher = Hasher::default();
         self.length = 0;
         Ok(())
     }

@@ -12,9 +12,9 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 
 use gantry_linux::root::Root;
 use gantry_model::digest::Digest;
-use sha2::{Digest as _, Sha256};
 
 use crate::content::{ContentError, Ingest, Stored};
+use crate::hasher::Hasher;
 use crate::oci::Compression;
 use crate::skeleton::Recorder;
 use crate::tarball::{TarError, TarReader};
@@ -151,7 +151,7 @@ pub fn store_layer(
     limits: &Limits,
 ) -> Result<(), LayerError> {
     let replayed = ingest.length();
-    let mut hasher = Sha256::new();
+    let mut hasher = Hasher::default();
     let tee = Tee { source, ingest: Some(ingest), replayed, count: 0 };
     let expanded = expand(Decoder::new(tee).map_err(LayerError::Read)?, limits, |piece| {
         hasher.update(&piece);
@@ -163,7 +163,7 @@ pub fn store_layer(
         ExpandError::ReceiverGone => LayerError::Read(io::ErrorKind::BrokenPipe.into()),
     })?;
     io::copy(&mut tee, &mut io::sink()).map_err(LayerError::Read)?;
-    let actual = Digest::from_bytes(hasher.finalize().into());
+    let actual = hasher.finish();
     if let Some(expected) = expected.diff_id.filter(|expected| *expected != actual) {
         return Err(LayerError::WrongDiffId { expected, actual });
     }
@@ -208,7 +208,7 @@ fn unpack_beside<T>(
     feed: impl FnOnce(&mut PieceWriter) -> T,
 ) -> (T, Result<UnpackedLayer, UnpackError>) {
     let is_plain = compression == Compression::None;
-    let (early, late) = (is_plain.then(Sha256::new), (!is_plain).then(Sha256::new));
+    let (early, late) = (is_plain.then(Hasher::default), (!is_plain).then(Hasher::default));
     let (outgoing, incoming) = sync_channel(PIECES);
     let (spent, recycled) = channel();
     std::thread::scope(|scope| {
@@ -225,7 +225,7 @@ fn unpack_beside<T>(
         drop(writer);
         let untarred = untar.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         let layer = untarred.map(|(content, reader)| {
-            let diff_id = Digest::from_bytes(early.or(reader.hasher).unwrap_or_default().finalize().into());
+            let diff_id = early.or(reader.hasher).unwrap_or_default().finish();
             UnpackedLayer { diff_id, tar_size: reader.length, compression, content }
         });
         (fed, layer)
@@ -417,7 +417,7 @@ struct PieceWriter {
     recycled: Receiver<Vec<u8>>,
     /// What was written and has not left yet.
     piece: Vec<u8>,
-    hasher: Option<Sha256>,
+    hasher: Option<Hasher>,
     /// The tar thread has ended.
     is_cut: bool,
 }
@@ -463,7 +463,7 @@ struct PieceReader {
     spent: Sender<Vec<u8>>,
     piece: Vec<u8>,
     used: usize,
-    hasher: Option<Sha256>,
+    hasher: Option<Hasher>,
     length: u64,
 }
 

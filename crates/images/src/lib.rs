@@ -16,6 +16,7 @@ pub mod content;
 pub mod create;
 pub mod error;
 pub mod eviction;
+pub mod hasher;
 pub mod images;
 mod inherit;
 pub mod layer;

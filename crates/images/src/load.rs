@@ -19,6 +19,7 @@ use crate::catalog::{ImageRecord, LayerRef};
 use crate::content::Stored;
 use crate::create::{Bytes, LayerSource};
 use crate::error::{Error, Result};
+use crate::hasher::Hasher;
 use crate::layer::{Decoder, Expanded};
 use crate::oci::{
     Compression, Descriptor, ImageConfig, Index, MAX_CONFIG, MAX_LAYERS, MAX_MANIFEST, Manifest, chain_ids,
@@ -397,11 +398,10 @@ impl Store {
     /// The layer is already unpacked, but it is not yet verified that this blob is really its packed form.
     /// Blocks.
     pub(crate) fn check_diff_id(&self, blob: &Digest, expected: &Digest) -> Result<()> {
-        use sha2::Digest as _;
         let path = self.content.path(blob);
         let mut reader =
             Expanded::new(self.content.open_blob(blob)?, self.limits).map_err(Error::io("read", &path))?;
-        let mut hasher = sha2::Sha256::new();
+        let mut hasher = Hasher::default();
         let mut buffer = vec![0u8; 256 * 1024];
         loop {
             let count = reader.read(&mut buffer).map_err(Error::io("read", &path))?;
@@ -410,7 +410,7 @@ impl Store {
             }
             hasher.update(&buffer[..count]);
         }
-        let actual = Digest::from_bytes(hasher.finalize().into());
+        let actual = hasher.finish();
         if actual == *expected {
             return Ok(());
         }

@@ -16,11 +16,11 @@ use std::thread::JoinHandle;
 use flate2::{Compression as Level, GzBuilder};
 use gantry_linux::root::Root;
 use gantry_model::digest::{Digest, ImageId};
-use sha2::{Digest as _, Sha256};
 
 use crate::catalog::{Change, ImageRecord, LayerRef};
 use crate::content::Ingest;
 use crate::error::{Error, Result};
+use crate::hasher::Hasher;
 use crate::oci::{Descriptor, OCI_LAYER_GZIP};
 use crate::pack::{PackError, pack_layer, pack_new_layer};
 use crate::skeleton;
@@ -54,12 +54,12 @@ pub(crate) fn write<T>(
 ) -> Result<(Digest, u64, T)> {
     let failed = |error| Error::archive_because("pack a layer", diff.display().to_string(), error);
     let root = Root::open(diff).map_err(|error| failed(error.into()))?;
-    let mut out = Hashing { out, hasher: Sha256::new(), length: 0 };
+    let mut out = Hashing { out, hasher: Hasher::default(), length: 0 };
     let mut buffered = io::BufWriter::with_capacity(256 * 1024, &mut out);
     let packed = pack(&root, &mut buffered).map_err(failed)?;
     buffered.flush().map_err(Error::io("pack", diff))?;
     drop(buffered);
-    Ok((Digest::from_bytes(out.hasher.finalize().into()), out.length, packed))
+    Ok((out.hasher.finish(), out.length, packed))
 }
 
 impl Store {
@@ -131,7 +131,7 @@ impl Store {
 /// Hashes and counts what it passes on.
 struct Hashing<'a> {
     out: &'a mut dyn Write,
-    hasher: Sha256,
+    hasher: Hasher,
     length: u64,
 }
 

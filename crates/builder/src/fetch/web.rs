@@ -9,11 +9,11 @@ use crate::files::contexts::{Context, Incoming};
 use crate::inputs::Inputs;
 use crate::journal::{Meter, Reporter};
 use gantry_images::client::{ClientError, ConnectError, Download, Registries, Version, fetch_newer};
+use gantry_images::hasher::Hasher;
 use gantry_linux::root::FileTime;
 use gantry_model::build::{Entry, Kind};
 use gantry_model::digest::Digest;
 use jiff::Timestamp;
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,7 +140,7 @@ async fn download(
     let (Some(mut about_file), Some(mut file)) = (about, file) else {
         return Err(failed(std::io::ErrorKind::AlreadyExists.into()));
     };
-    let (mut piece, mut hasher) = (vec![0; PIECE], Sha256::new());
+    let (mut piece, mut hasher) = (vec![0; PIECE], Hasher::default());
     let mut meter = Meter::new(reporter.clone(), url);
     loop {
         let read = tokio::time::timeout(PATIENCE, content.read(&mut piece)).await;
@@ -154,7 +154,7 @@ async fn download(
     }
     meter.tell(true);
     incoming.finish(file).map_err(failed)?;
-    let about = About { digest: Digest::from_bytes(hasher.finalize().into()), version };
+    let about = About { digest: hasher.finish(), version };
     check(&about.digest, checksum)?;
     incoming.write(&mut about_file, about.text().as_bytes()).map_err(failed)?;
     incoming.finish(about_file).map_err(failed)?;

@@ -11,9 +11,9 @@ use super::selection::{Object, Scope, Sieve, Verdict, matches};
 use super::tree::{End, Entry, Folder, Origin, Tree, TreeError, xattrs};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Copy, Item, Source};
+use gantry_images::hasher::Hasher;
 use gantry_model::digest::Digest;
 use rustix::fs::FileType;
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::File;
@@ -29,7 +29,7 @@ type Result<T> = std::result::Result<T, TreeError>;
 /// # Errors
 /// A source that does not exist.
 pub fn of_copy(copy: &Copy, trees: &BTreeMap<Source, Arc<Tree>>) -> Result<Digest> {
-    let mut list = Sha256::new();
+    let mut list = Hasher::default();
     for item in &copy.items {
         let Item::Files { from, selection, .. } = item else { continue };
         let Some(tree) = trees.get(from) else { continue };
@@ -48,7 +48,7 @@ pub fn of_copy(copy: &Copy, trees: &BTreeMap<Source, Arc<Tree>>) -> Result<Diges
         }
         list.update(NOTHING.as_bytes());
     }
-    Ok(Digest::from_bytes(list.finalize().into()))
+    Ok(list.finish())
 }
 
 /// The digest of a file or a folder with all that is in it.
@@ -61,10 +61,10 @@ pub fn of_path(tree: &Tree, path: &str) -> Result<Digest> {
         End::Folder => {
             let none = Patterns::default();
             let content = Walk::new(&Sieve::open(&none)).content(folder, &Scope::default())?;
-            let mut whole = Sha256::new();
+            let mut whole = Hasher::default();
             whole.update(of_folder(folder)?.as_bytes());
             whole.update(content.unwrap_or(NOTHING).as_bytes());
-            Ok(Digest::from_bytes(whole.finalize().into()))
+            Ok(whole.finish())
         }
     }
 }
@@ -117,7 +117,7 @@ impl<'a> Walk<'a> {
 
     /// The digest of what is taken of a folder's content; none if that is nothing.
     fn content(&mut self, folder: &Folder, scope: &Scope) -> Result<Option<Digest>> {
-        let mut list = Sha256::new();
+        let mut list = Hasher::default();
         let mut is_empty = true;
         for entry in folder.list()? {
             let is_folder = entry.kind == FileType::Directory;
@@ -139,11 +139,11 @@ impl<'a> Walk<'a> {
             }
             is_empty = false;
         }
-        Ok((!is_empty).then(|| Digest::from_bytes(list.finalize().into())))
+        Ok((!is_empty).then(|| list.finish()))
     }
 }
 
-fn add(list: &mut Sha256, name: &OsStr, object: &Digest, content: Option<&Digest>) {
+fn add(list: &mut Hasher, name: &OsStr, object: &Digest, content: Option<&Digest>) {
     // Names have no NUL, so the list is clear.
     list.update(name.as_bytes());
     list.update([0]);
@@ -202,11 +202,11 @@ fn look_at(folder: &Folder, entry: &Entry, buffer: &mut Vec<u8>) -> Result<Diges
 
 /// The digest of a file's bytes.
 fn of_content(file: &mut File, buffer: &mut Vec<u8>) -> io::Result<Digest> {
-    let mut content = Sha256::new();
+    let mut content = Hasher::default();
     buffer.resize(PIECE, 0);
     loop {
         match file.read(buffer) {
-            Ok(0) => return Ok(Digest::from_bytes(content.finalize().into())),
+            Ok(0) => return Ok(content.finish()),
             Ok(count) => content.update(&buffer[..count]),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),

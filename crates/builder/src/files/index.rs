@@ -4,10 +4,10 @@
 //! millions of files. A record is: kind, size, stamp, digest, length of the path,
 //! path. Numbers have their little end first.
 
+use gantry_images::hasher::Hasher;
 use gantry_model::build::Entry;
 use gantry_model::build::Kind as Sent;
 use gantry_model::digest::Digest;
-use sha2::{Digest as _, Sha256};
 use std::cmp::Ordering;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -209,7 +209,8 @@ pub(crate) fn stamp(entry: &Entry) -> Digest {
     }
     text.extend_from_slice(&entry.modified.as_nanosecond().to_le_bytes());
     text.extend_from_slice(target);
-    let mut hasher = Sha256::new_with_prefix(&text);
+    let mut hasher = Hasher::default();
+    hasher.update(&text);
     for (name, value) in &entry.xattrs {
         hasher.update([0]);
         hasher.update(name);
@@ -217,5 +218,5 @@ pub(crate) fn stamp(entry: &Entry) -> Digest {
         hasher.update((value.len() as u64).to_le_bytes());
         hasher.update(value);
     }
-    Digest::from_bytes(hasher.finalize().into())
+    hasher.finish()
 }

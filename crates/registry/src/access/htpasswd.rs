@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use sha2::{Digest as _, Sha256};
+use gantry_images::hasher::Hasher;
 use tokio::sync::Semaphore;
 
 use crate::stamp::Stamp;
@@ -120,12 +120,12 @@ impl Users {
 
     /// Distinguishes a name with its password from others, without keeping the password.
     fn mark(&self, user: &str, password: &str) -> [u8; 32] {
-        let mut hash = Sha256::new();
+        let mut hash = Hasher::default();
         hash.update(self.key);
         hash.update((user.len() as u64).to_le_bytes());
         hash.update(user);
         hash.update(password);
-        hash.finalize().into()
+        *hash.finish().as_bytes()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -5,9 +5,9 @@
 //! which the server copies the blob. A blob that fits into one part needs neither.
 
 use gantry_images::content::ContentError;
+use gantry_images::hasher::Hasher;
 use gantry_model::digest::Digest;
 use gantry_s3::Writer;
-use sha2::{Digest as _, Sha256};
 
 use super::{InBucket, Intake, Result, Storage};
 use crate::gate::Pass;
@@ -18,7 +18,7 @@ use crate::problem::Problem;
 pub(super) struct ToBucket {
     storage: InBucket,
     writer: Writer,
-    hasher: Sha256,
+    hasher: Hasher,
     /// Whether the writer has made its object. A commit may be repeated after that.
     is_finished: bool,
     /// Keeps the collector from the writer's key.
@@ -30,7 +30,7 @@ impl ToBucket {
         let shared = &storage.0;
         let pass = shared.uploading.keep([key.clone()]);
         let writer = Writer::new(&shared.bucket, key, shared.spool.clone(), shared.runtime.clone());
-        ToBucket { storage, writer, hasher: Sha256::new(), is_finished: false, _pass: pass }
+        ToBucket { storage, writer, hasher: Hasher::default(), is_finished: false, _pass: pass }
     }
 
     fn store(&mut self, key: &str) -> Result<()> {
@@ -71,7 +71,7 @@ impl Intake for ToBucket {
     }
 
     fn commit(&mut self, digest: &Digest) -> Result<()> {
-        let actual = Digest::from_bytes(self.hasher.clone().finalize().into());
+        let actual = self.hasher.clone().finish();
         if actual != *digest {
             return Err(ContentError::WrongDigest { expected: *digest, actual }.into());
         }

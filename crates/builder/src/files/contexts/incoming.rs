@@ -10,12 +10,12 @@ use crate::files::attributes::Attributes;
 use crate::files::digest;
 use crate::files::index::{Index, Kind, Record, order, stamp};
 use crate::usage::note_use;
+use gantry_images::hasher::Hasher;
 use gantry_linux::root::FileTime;
 use gantry_model::build::{Entry, Kind as Sent};
 use gantry_model::digest::Digest;
 use jiff::{SignedDuration, Timestamp};
 use rustix::fs::FileType;
-use sha2::{Digest as _, Sha256};
 use std::cmp::Ordering;
 use std::ffi::OsStr;
 use std::fs;
@@ -72,8 +72,8 @@ impl File {
     }
 
     fn digest(self) -> Digest {
-        let content: [u8; 32] = self.content.unwrap_or_default().hasher.finalize().into();
-        digest::of_object(FileType::RegularFile, &self.attributes, &content)
+        let content = self.content.unwrap_or_default().hasher.finish();
+        digest::of_object(FileType::RegularFile, &self.attributes, content.as_bytes())
     }
 }
 
@@ -108,7 +108,7 @@ enum Taken {
 
 #[derive(Debug, Default)]
 struct Content {
-    hasher: Sha256,
+    hasher: Hasher,
     size: u64,
     /// What is not written yet.
     buffer: Vec<u8>,
@@ -372,8 +372,8 @@ impl Fresh {
             attributes.apply(&file)
         };
         complete().map_err(io("write", &path))?;
-        let bytes: [u8; 32] = content.hasher.finalize().into();
-        let digest = digest::of_object(FileType::RegularFile, &attributes, &bytes);
+        let digest =
+            digest::of_object(FileType::RegularFile, &attributes, content.hasher.finish().as_bytes());
         self.index.complete(number, &digest, content.size);
         Ok(())
     }
