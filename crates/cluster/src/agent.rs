@@ -111,6 +111,8 @@ pub enum Link {
     Up,
     /// It is not connected, for this reason.
     Down(String),
+    /// The managers do not accept this node, for this reason.
+    Refused(String),
 }
 
 impl Agent {

@@ -63,8 +63,9 @@ pub async fn run(agent: Agent) {
             tracing::debug!(reason, "no session with the leader");
         }
         agent.shared.link.send_modify(|link| {
-            // A node that is refused is not just waiting for its first session.
-            if *link != Link::Never || denied {
+            if denied {
+                *link = Link::Refused(reason);
+            } else if *link != Link::Never {
                 *link = Link::Down(reason);
             }
         });

@@ -44,7 +44,7 @@ pub(super) fn condition(node: &Node) -> (LocalNodeState, String) {
     let link = node.agent().link().borrow().clone();
     match link {
         Link::Up => (LocalNodeState::Active, String::new()),
-        Link::Down(why) if why.contains("Permission denied") => (LocalNodeState::Error, why),
+        Link::Refused(why) => (LocalNodeState::Error, why),
         // A node keeps working without managers.
         Link::Down(why) => (LocalNodeState::Active, format!("no leader of the swarm is heard: {why}")),
         Link::Never if node.manager().is_some_and(|manager| manager.store.read().cluster().is_some()) => {
