@@ -5,7 +5,7 @@ use crate::project::Project;
 use acceptance::nodes::IMAGE;
 use acceptance::programs::Programs;
 use acceptance::suite::Case;
-use acceptance::wait;
+use acceptance::{http, wait};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -17,6 +17,7 @@ pub const CASES: &[Case<Bench>] = &[
         "an_insecure_step_has_more_capabilities_if_it_is_allowed",
         an_insecure_step_has_more_capabilities_if_it_is_allowed,
     ),
+    ("an_old_client_limits_its_steps_and_names_a_cache", an_old_client_limits_its_steps_and_names_a_cache),
     ("steps_run_below_the_given_cgroup", steps_run_below_the_given_cgroup),
     ("questions_are_answered_without_a_build", questions_are_answered_without_a_build),
     ("a_result_goes_to_several_places_or_none", a_result_goes_to_several_places_or_none),
@@ -62,6 +63,32 @@ fn flags_shape_the_steps(bench: &Bench) {
         Project::new(&format!("FROM {base}\n")).build(&docker, &format!("-t shaped {flag}"));
         assert_eq!(docker.ok("run --rm shaped cat /f"), expected);
     }
+}
+
+fn an_old_client_limits_its_steps_and_names_a_cache(bench: &Bench) {
+    let old = bench.debians().with("DOCKER_BUILDKIT", "0");
+    let limited = Project::new(&format!(
+        "FROM {IMAGE}\nRUN cd /sys/fs/cgroup; cat /proc/self/status memory.max memory/memory.limit_in_bytes >/seen; true\n"
+    ));
+    old.ok(&format!("build -t limited --memory 48m --cpuset-cpus 0 {}", limited.path().display()));
+    has(&old.ok("run --rm limited cat /seen"), &["\n50331648", "Cpus_allowed_list:\t0\n"]);
+    for (query, why) in [
+        ("squash=1", "layers are not merged"),
+        ("isolation=hyperv", "Linux has only"),
+        ("memory=much", "a whole number"),
+    ] {
+        let answer = http::request(old.socket(), "POST", &format!("/v1.41/build?{query}"), "");
+        assert!(answer.status == 400 && answer.body.contains(why), "{query}: {}", answer.body);
+    }
+
+    let drawn = Project::new(&format!("FROM {IMAGE}\nRUN cat /proc/sys/kernel/random/uuid >/drawn\n"));
+    let name = format!("{}/drawn", bench.nodes.registry());
+    drawn.build(&bench.docker(), &format!("-t {name} --push --cache-to type=inline"));
+    let first = old.ok(&format!("run --rm {name} cat /drawn"));
+    old.ok(&format!("rmi {name}"));
+    bench.gantry().ok("builder prune --all --force");
+    old.ok(&format!("build -t again --cache-from {name} {}", drawn.path().display()));
+    assert_eq!(old.ok("run --rm again cat /drawn"), first);
 }
 
 fn an_insecure_step_has_more_capabilities_if_it_is_allowed(bench: &Bench) {

@@ -2,7 +2,7 @@
 
 use crate::exchange::CacheSource;
 use gantry_dockerfile::{Dockerfile, Options};
-use gantry_model::container::{HostAddress, NetworkMode, Ulimit};
+use gantry_model::container::{HostAddress, NetworkMode, Resources};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
@@ -86,10 +86,8 @@ pub struct Surroundings {
     pub hostname: String,
     /// Size of /dev/shm in bytes.
     pub shm_size: Option<u64>,
-    /// Limits of each process.
-    pub ulimits: Vec<Ulimit>,
-    /// Control group above theirs.
-    pub cgroup_parent: String,
+    /// Limits of each step, and the control group above it. The builder itself decides on devices and the number of processes.
+    pub resources: Resources,
     /// Whether `RUN --network=host` is allowed.
     pub allows_host_network: bool,
     /// Whether `RUN --security=insecure` is allowed.

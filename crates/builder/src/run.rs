@@ -172,13 +172,7 @@ fn spec(work: &Work, run: &Run, around: &mut Around) -> Result<Spec> {
         hosts: with.hosts.clone(),
         mounts: std::mem::take(&mut around.mounts),
         shm_size: with.shm_size,
-        resources: Resources {
-            ulimits: with.ulimits.clone(),
-            cgroup_parent: with.cgroup_parent.clone(),
-            pids_limit: most_processes(work),
-            device_requests,
-            ..Resources::default()
-        },
+        resources: Resources { pids_limit: most_processes(work), device_requests, ..with.resources.clone() },
         // The first process is the command itself, as with BuildKit.
         init: Some(false),
         ..Spec::default()

@@ -60,7 +60,9 @@ const CHANGES: &[(&str, Change, &[&str])] = &[
     ("the network", |client, _| client.surroundings.network = NetworkMode::None, &[RUN]),
     (
         "a limit",
-        |client, _| client.surroundings.ulimits.push(Ulimit { name: "nofile".into(), soft: 99, hard: 99 }),
+        |client, _| {
+            client.surroundings.resources.ulimits.push(Ulimit { name: "nofile".into(), soft: 99, hard: 99 })
+        },
         &[RUN],
     ),
 ];

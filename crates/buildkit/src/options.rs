@@ -54,6 +54,8 @@ pub struct Options {
     pub ulimits: Vec<(String, i64, i64)>,
     /// `--cgroup-parent`.
     pub cgroup_parent: Option<String>,
+    /// `--memory`, `--cpu-quota` and the like.
+    pub limits: Limits,
     /// What `--check` or `--call` wants to know in place of a build.
     pub question: Option<Question>,
     /// Whether files that are newer than `SOURCE_DATE_EPOCH` get that time. Stock clients say it with an exporter.
@@ -62,6 +64,25 @@ pub struct Options {
     pub attestations: BTreeMap<String, String>,
     /// Directories that another session than the build's has, with its id.
     pub sessions: BTreeMap<String, String>,
+}
+
+/// What each step may use. The units are those of a container's `HostConfig`; 0 and an empty text mean no limit.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Limits {
+    /// Bytes of memory.
+    pub memory: i64,
+    /// Bytes of memory and swap together; -1: any amount of swap.
+    pub memory_swap: i64,
+    /// Weight among other processes.
+    pub cpu_shares: i64,
+    /// Length of a period in microseconds.
+    pub cpu_period: i64,
+    /// Microseconds of processor time in each period.
+    pub cpu_quota: i64,
+    /// Processors, as in `0-2,5`.
+    pub cpuset_cpus: String,
+    /// Memory nodes, in the same form.
+    pub cpuset_mems: String,
 }
 
 impl Options {
@@ -165,6 +186,7 @@ impl Default for Options {
             shm_size: None,
             ulimits: Vec::new(),
             cgroup_parent: None,
+            limits: Limits::default(),
             question: None,
             rewrites_times: false,
             attestations: BTreeMap::new(),

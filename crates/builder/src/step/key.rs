@@ -120,5 +120,5 @@ fn selected(copy: &Copy) -> String {
 /// the machine.
 fn around(with: &Surroundings) -> String {
     let hosts: Vec<&str> = with.hosts.iter().map(|(name, _)| name.as_str()).collect();
-    format!("{hosts:?} {} {:?} {:?}", with.network, with.shm_size, with.ulimits)
+    format!("{hosts:?} {} {:?} {:?}", with.network, with.shm_size, with.resources.ulimits)
 }

@@ -77,6 +77,13 @@ impl Options {
             "shm-size" => self.shm_size = Some(value.parse().map_err(|_| "a number of bytes")?),
             "ulimit" => self.ulimits = list(value).map(ulimit).collect::<Result<_, _>>()?,
             "cgroup-parent" => self.cgroup_parent = text(),
+            "memory" => self.limits.memory = number(value)?,
+            "memswap" => self.limits.memory_swap = number(value)?,
+            "cpushares" => self.limits.cpu_shares = number(value)?,
+            "cpuperiod" => self.limits.cpu_period = number(value)?,
+            "cpuquota" => self.limits.cpu_quota = number(value)?,
+            "cpusetcpus" => value.clone_into(&mut self.limits.cpuset_cpus),
+            "cpusetmems" => value.clone_into(&mut self.limits.cpuset_mems),
             "requestid" => self.question = Some(question(value)?),
             _ => {}
         }
@@ -86,6 +93,10 @@ impl Options {
 
 fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(|part| part.trim_matches('"')).filter(|part| !part.is_empty())
+}
+
+fn number(text: &str) -> Result<i64, &'static str> {
+    text.parse().map_err(|_| "a whole number")
 }
 
 fn platform(text: &str) -> Result<Platform, &'static str> {

@@ -9,7 +9,7 @@ use gantry_buildkit::options::{CacheUse, Context, Network, Options};
 use gantry_buildkit::{Exporter, Failure, Order};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Dockerfile, Scope};
-use gantry_model::container::{HostAddress, NetworkMode, Ulimit};
+use gantry_model::container::{HostAddress, NetworkMode, Resources, Ulimit};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
@@ -168,11 +168,6 @@ fn layout(text: &str) -> Option<NamedImage> {
 
 fn surroundings(options: &Options, order: &Order) -> Surroundings {
     let hosts = options.hosts.iter().map(|(name, address)| (name.clone(), HostAddress::Address(*address)));
-    let ulimits = options.ulimits.iter().map(|(name, soft, hard)| Ulimit {
-        name: name.clone(),
-        soft: *soft,
-        hard: *hard,
-    });
     Surroundings {
         hosts: hosts.collect(),
         network: match options.network {
@@ -182,8 +177,7 @@ fn surroundings(options: &Options, order: &Order) -> Surroundings {
         },
         hostname: options.hostname.clone().unwrap_or_default(),
         shm_size: options.shm_size,
-        ulimits: ulimits.collect(),
-        cgroup_parent: options.cgroup_parent.clone().unwrap_or_default(),
+        resources: resources(options),
         allows_host_network: options.network == Network::Host || order.entitlements.contains("network.host"),
         allows_insecure: order.entitlements.contains("security.insecure"),
         allowed_devices: order
@@ -191,5 +185,26 @@ fn surroundings(options: &Options, order: &Order) -> Surroundings {
             .iter()
             .filter_map(|one| Some(one.strip_prefix("device")?.to_owned()))
             .collect(),
+    }
+}
+
+fn resources(options: &Options) -> Resources {
+    let limits = options.limits.clone();
+    let ulimits = options.ulimits.iter().map(|(name, soft, hard)| Ulimit {
+        name: name.clone(),
+        soft: *soft,
+        hard: *hard,
+    });
+    Resources {
+        memory: limits.memory,
+        memory_swap: limits.memory_swap,
+        cpu_shares: limits.cpu_shares,
+        cpu_period: limits.cpu_period,
+        cpu_quota: limits.cpu_quota,
+        cpuset_cpus: limits.cpuset_cpus,
+        cpuset_mems: limits.cpuset_mems,
+        ulimits: ulimits.collect(),
+        cgroup_parent: options.cgroup_parent.clone().unwrap_or_default(),
+        ..Resources::default()
     }
 }

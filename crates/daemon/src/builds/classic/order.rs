@@ -47,9 +47,14 @@ const SAME: [(&str, &str); 5] = [
     ("shmsize", "shm-size"),
 ];
 
+/// Parameters that have the same name as an option. Unlike the others they keep a 0, which names a processor.
+const LIMITS: [&str; 7] =
+    ["memory", "memswap", "cpushares", "cpuperiod", "cpuquota", "cpusetcpus", "cpusetmems"];
+
 impl Order {
     /// Reads the parameters.
     pub fn read(call: &Call, headers: &HeaderMap) -> Result<Order, ApiError> {
+        refuse_impossible(call)?;
         let names =
             call.query.all("t").filter(|name| !name.is_empty()).map(|name| match Reference::parse(name) {
                 Ok(reference) => Ok(reference.with_default_tag()),
@@ -63,6 +68,29 @@ impl Order {
             is_quiet: call.query.flag("q"),
         })
     }
+}
+
+/// Refuses what would give another image than the client expects.
+fn refuse_impossible(call: &Call) -> Result<(), ApiError> {
+    if call.query.flag("squash") {
+        return Err(ApiError::bad_request(
+            "build with squash: layers are not merged; end the Dockerfile with `FROM scratch` and `COPY --from=STAGE / /`",
+        ));
+    }
+    match call.query.text("isolation") {
+        None | Some("default") => Ok(()),
+        Some(other) => {
+            Err(ApiError::bad_request(format!("build with isolation {other:?}: Linux has only \"default\"")))
+        }
+    }
+}
+
+/// The images of the parameter `cachefrom`, as BuildKit's clients write them.
+fn cache_imports(call: &Call) -> Result<Option<String>, ApiError> {
+    let images: Option<Vec<String>> = call.query.json("cachefrom")?;
+    let import = |image| serde_json::json!({"Type": "registry", "Attrs": {"ref": image}});
+    let images = images.filter(|images| !images.is_empty());
+    Ok(images.map(|images| images.into_iter().map(import).collect::<serde_json::Value>().to_string()))
 }
 
 fn named_network(mode: &str) -> Option<NetworkMode> {
@@ -87,6 +115,10 @@ fn options(call: &Call) -> Result<BTreeMap<String, String>, ApiError> {
             options.insert(option.to_owned(), text.to_owned());
         }
     }
+    for name in LIMITS {
+        options.extend(query.text(name).map(|text| (name.to_owned(), text.to_owned())));
+    }
+    options.extend(cache_imports(call)?.map(|imports| ("cache-imports".to_owned(), imports)));
     // An argument without a value takes that of the client's environment, which the client has not set.
     let arguments: Option<BTreeMap<String, Option<String>>> = query.json("buildargs")?;
     let arguments = arguments.into_iter().flatten().filter_map(|(name, value)| Some((name, value?)));
