@@ -128,6 +128,7 @@ fn links_on_the_default_bridge_are_hosts_and_variables(nodes: &Nodes) {
     );
     docker.ok("rename old-db new-db");
     assert!(docker.ok("exec old-app cat /etc/hosts").contains("new-db"));
+    assert!(docker.ok("ps --no-trunc --format {{.Names}}").contains(",old-app/the-db"));
     docker.ok("rm --link old-app/the-db");
     assert!(!docker.ok("exec old-app cat /etc/hosts").contains("the-db"));
     docker.ok("stop -t 0 new-db");

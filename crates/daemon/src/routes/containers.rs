@@ -70,9 +70,11 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     let mut found = daemon.engine.containers.list_filtered(&filters.to_lists(), all, None)?;
     found.retain(|container| actor.sees(Kind::Container, &container.name, &container.spec.program.labels));
     found.truncate(limit.unwrap_or(usize::MAX));
+    let links = daemon.engine.containers.link_names(|name, labels| actor.sees(Kind::Container, name, labels));
     let mut answer = Vec::with_capacity(found.len());
     for container in &found {
         let mut item = summary(&daemon, container);
+        item.names.extend(links.get(&item.id).into_iter().flatten().map(|name| format!("/{name}")));
         mesh::add_to_summary(&daemon, container, &mut item);
         if !call.since(46) {
             item.host_config.annotations.clear();

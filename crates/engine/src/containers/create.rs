@@ -235,7 +235,10 @@ impl Containers {
     pub(super) fn fill_defaults(&self, spec: &mut Spec, warnings: &mut Vec<String>) -> Result<()> {
         let config = &self.context.config;
         spec.ipc.get_or_insert_with(|| config.default_ipc.clone());
-        spec.cgroup_namespace = spec.cgroup_namespace.or(config.default_cgroup_namespace);
+        // As with Docker, the default is not for privileged containers on cgroup v1.
+        if !spec.security.privileged || crate::devices::unified_cgroups() {
+            spec.cgroup_namespace = spec.cgroup_namespace.or(config.default_cgroup_namespace);
+        }
         // "No limit" is shown as null, but an update may have set it to 0.
         spec.resources.pids_limit = spec.resources.pids_limit.filter(|limit| *limit > 0);
         spec.shm_size.get_or_insert(config.default_shm_size);

@@ -6,6 +6,7 @@ use crate::container::Container;
 use crate::error::{Error, Result, parameter};
 use crate::links;
 use gantry_model::container::{NetworkMode, Spec};
+use std::collections::BTreeMap;
 
 /// Name of the network with these links.
 const BRIDGE: &str = NetworkMode::BRIDGE;
@@ -35,6 +36,25 @@ impl Containers {
             warnings.push("The default network keeps its containers apart: a link there gives names, and opens no ports".to_owned());
         }
         Ok(())
+    }
+
+    /// The names `CONTAINER/ALIAS` that links give, by the id of the container that they lead to. Only links of containers whose
+    /// name and labels are accepted count.
+    pub fn link_names(
+        &self,
+        accepts: impl Fn(&str, &BTreeMap<String, String>) -> bool,
+    ) -> BTreeMap<String, Vec<String>> {
+        let mut names = BTreeMap::<String, Vec<String>>::new();
+        for parent in self.directory.all() {
+            let record = parent.record();
+            for link in links::of(&record).filter(|_| accepts(&record.name, &record.spec.program.labels)) {
+                names
+                    .entry(link.container.clone())
+                    .or_default()
+                    .push(format!("{}/{}", record.name, link.alias));
+            }
+        }
+        names
     }
 
     /// Updates the hosts files of the containers that are linked to one which has started or was renamed.

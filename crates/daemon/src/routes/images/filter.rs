@@ -30,12 +30,12 @@ pub fn select(images: &Store, filters: &Filters) -> Result<Vec<Summary>, ApiErro
         decided => decided,
     };
     let (before, since) = (made("before")?, made("since")?);
-    let until = parse_bound(filters.one("until").unwrap_or(""), Timestamp::now())?.map(Timestamp::as_second);
+    let until = parse_bound(filters.one("until").unwrap_or(""), Timestamp::now())?;
     let fits = |image: &Summary| {
         dangling.is_none_or(|wanted| image.repo_tags.is_empty() == wanted)
             && before.is_none_or(|bound| against(image, bound).is_lt())
             && since.is_none_or(|bound| against(image, bound).is_gt())
-            && until.is_none_or(|bound| image.created < bound)
+            && until.is_none_or(|bound| against(image, bound).is_lt())
             && filters.labels(&image.labels)
     };
     let mut found: Vec<Summary> = images.list().into_iter().filter(fits).collect();

@@ -14,7 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
-    let bridge_nf = (!call.since(50)).then_some(true);
+    // Clients before API 1.48 warn of `false`. Since then the fields mean nothing, and are always false.
+    let bridge_nf = (!call.since(50)).then_some(!call.since(48));
     let counts = daemon.engine.containers.counts();
     let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     let host = &daemon.host;
