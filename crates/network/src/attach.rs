@@ -100,7 +100,8 @@ impl Networks {
         record: &mut SandboxRecord,
         planned: &mut Vec<Planned>,
     ) -> Result<()> {
-        for attachment in record.spec.networks.clone() {
+        let recorded = record.spec.networks.iter().map(Attachment::recorded).collect();
+        for attachment in std::mem::replace(&mut record.spec.networks, recorded) {
             let plan = self.plan_endpoint(inner, record, &attachment)?;
             record.endpoints.push(plan.record.clone());
             planned.push(plan);
@@ -253,9 +254,10 @@ impl Networks {
             }
         };
         self.shaping.plug(&self.host, socket, &sandbox.spec.id, sandbox.spec.rates, &plan.record)?;
-        if endpoint.address(IpFamily::V6).is_some() || plan.wanted.link_local.iter().any(IpAddr::is_ipv6) {
-            netns.run(|| host::allow_ipv6(&endpoint.interface))??;
-        }
+        let has_ipv6 =
+            endpoint.address(IpFamily::V6).is_some() || plan.wanted.link_local.iter().any(IpAddr::is_ipv6);
+        let set_ipv6 = if has_ipv6 { host::allow_ipv6 } else { host::forbid_ipv6 };
+        netns.run(|| set_ipv6(&endpoint.interface))??;
         let gives =
             |family| default_gateway(all, family).is_some_and(|chosen| chosen.endpoint.id == endpoint.id);
         let routes = endpoint.addresses.iter().filter(|address| gives(address.ip.family()));
@@ -331,7 +333,7 @@ impl Networks {
             let mut record =
                 inner.sandboxes.get(id).cloned().ok_or_else(|| NetworkError::NoSandbox(id.to_owned()))?;
             let planned = self.plan_endpoint(&mut inner, &record, attachment)?;
-            record.spec.networks.push(attachment.clone());
+            record.spec.networks.push(attachment.recorded());
             record.endpoints.push(planned.record.clone());
             let settled = self.settle_ports(&mut inner, &mut record);
             let kept = settled.and_then(|ports| self.store.keep_sandbox(&record).map(|()| ports));

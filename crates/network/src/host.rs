@@ -462,7 +462,9 @@ impl Host {
             let known =
                 |a: &Subnet| Neighbour { link: bridge.index, ip: a.address(), mac: plug.mac }.introduce();
             first(socket.batch(plug.addresses.iter().map(known).collect())?)
-        })
+        })?;
+        // A port passes IPv6 on without having it. With it, each port has routes, and the kernel walks through all of them when one goes.
+        self.run(|| forbid_ipv6(plug.link))?
     }
 
     /// Creates a link on top of a parent, inside a sandbox.
@@ -511,6 +513,16 @@ pub fn allow_ipv6(link: &str) -> Result<()> {
         sysctl::write(&setting, "0")?;
     }
     Ok(())
+}
+
+/// Turns IPv6 off on a link in the calling thread's namespace. Otherwise the link gives itself an address and believes any neighbour
+/// that claims to be a router. It also asks for routers again and again, and a bridge copies each question to all its ports.
+pub fn forbid_ipv6(link: &str) -> Result<()> {
+    match sysctl::write(&format!("net/ipv6/conf/{link}/disable_ipv6"), "1") {
+        // The kernel has no IPv6, or the link's MTU is too small for it.
+        Err(sysctl::Error::Access { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        other => Ok(other?),
+    }
 }
 
 /// Makes a link in the calling thread's namespace tell its neighbours its addresses when it comes up. A switch may still

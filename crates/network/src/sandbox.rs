@@ -82,6 +82,14 @@ pub struct Attachment {
     pub options: BTreeMap<String, String>,
 }
 
+impl Attachment {
+    /// What a sandbox remembers of it. The claims of others count only while its addresses are chosen, and there is one for each
+    /// container of the network.
+    pub(crate) fn recorded(&self) -> Attachment {
+        Attachment { kept: Kept::default(), ..self.clone() }
+    }
+}
+
 /// Settings of `--dns`, `--dns-search`, `--dns-option`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

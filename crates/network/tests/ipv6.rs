@@ -4,6 +4,7 @@ mod world;
 
 use gantry_linux::netlink::Socket;
 use gantry_linux::netlink::route::Route;
+use gantry_linux::sysctl;
 use gantry_model::network::{IpamConfig, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet, Transport};
 use gantry_network::{Attachment, PortSpec, Sandbox};
@@ -66,6 +67,31 @@ fn containers_reach_each_other_and_the_outside_by_both_families() {
         });
         assert!(direct.is_err(), "a port that is not published is not reached from outside: {direct:?}");
     }
+}
+
+#[test]
+fn only_interfaces_in_networks_with_ipv6_have_it() {
+    let world = World::open(1);
+    let node = world.node(1);
+    let is_off = |link: &str| sysctl::read(&format!("net/ipv6/conf/{link}/disable_ipv6")).expect(link) == "1";
+    let sandbox = node.container(1, "a", "bridge");
+    node.networks().create(both("both")).expect("create");
+    node.networks().create(NetworkSpec { enable_ipv6: None, ..both("four") }).expect("create");
+    for network in ["both", "four"] {
+        let wanted = Attachment { network: network.into(), ..Attachment::default() };
+        node.networks().connect(&sandbox.id, &wanted).expect("connect");
+    }
+    assert_eq!(within(&sandbox, || ["lo", "eth0", "eth1", "eth2"].map(is_off)), [false, true, false, true]);
+    let ports: Vec<bool> = inside(&node.netns, || {
+        let links = Socket::route().expect("socket").links().expect("links");
+        links.iter().filter(|link| link.name.starts_with("veth")).map(|link| is_off(&link.name)).collect()
+    });
+    assert_eq!(ports, [true; 3]);
+
+    let mut asking = spec(2, "b", "four");
+    asking.sysctls.insert("net.ipv6.conf.eth0.disable_ipv6".into(), "0".into());
+    let asking = node.networks().create_sandbox(asking).expect("sandbox");
+    assert!(!within(&asking, || is_off("eth0")), "the user's own setting counts");
 }
 
 #[test]
