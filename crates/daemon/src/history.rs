@@ -155,6 +155,9 @@ impl Track {
 fn push(points: &mut VecDeque<Point>, point: Point, limit: usize) {
     if points.len() >= limit {
         points.pop_front();
+    } else if points.len() == points.capacity() {
+        // By itself the list would double beyond its limit.
+        points.reserve_exact(points.len().clamp(1, limit - points.len()));
     }
     points.push_back(point);
 }
@@ -357,6 +360,7 @@ mod tests {
             track.read((start + STEP * count, count), reading(u64::from(count)));
         }
         assert_eq!((track.hour.len(), track.day.len()), (HOUR, DAY));
+        assert_eq!((track.hour.capacity(), track.day.capacity()), (HOUR, DAY));
         // One second of processor time in ten seconds.
         let wanted = [10.0, 5.0, 100.0, 0.0, 0.0, 0.0, 2.0];
         assert_eq!(track.hour.back().unwrap().values, wanted);

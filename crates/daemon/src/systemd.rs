@@ -96,7 +96,7 @@ async fn examine(daemon: Arc<Daemon>) -> io::Result<()> {
         return Err(io::Error::other(format!("it answers {:?}", answer.lines().next().unwrap_or_default())));
     }
     let read_all =
-        move || drop((daemon.engine.containers.list(), daemon.images.list(), daemon.networks.list()));
+        move || drop((daemon.engine.containers.each().count(), daemon.images.list(), daemon.networks.list()));
     Ok(tokio::task::spawn_blocking(read_all).await?)
 }
 

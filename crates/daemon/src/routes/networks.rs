@@ -78,7 +78,7 @@ fn predefined(network: &Network) -> bool {
 fn used(daemon: &Daemon, network: &Network) -> bool {
     let is = |reference: &str| reference == network.spec.name || reference == network.id;
     !daemon.networks.members(&network.id).is_empty()
-        || daemon.engine.containers.list().iter().any(|view| {
+        || daemon.engine.containers.each().any(|view| {
             view.network.networks.iter().any(|(name, endpoint)| is(name) || endpoint.network_id == network.id)
                 || is(&view.spec.network.to_string())
         })
