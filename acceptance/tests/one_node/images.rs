@@ -30,6 +30,10 @@ fn images_tag_inspect_history_rmi(nodes: &Nodes) {
     assert!(seen["RootFS"]["Layers"].as_array().is_some_and(|l| l.len() == 1));
     assert!(seen["Size"].as_i64().is_some_and(|s| s > 100_000));
     assert!(docker.ok("history copy:one").contains("IMAGE"));
+    let created: jiff::Timestamp =
+        seen["Created"].as_str().and_then(|time| time.parse().ok()).expect("a time");
+    let older_than = |time| docker.ok(&format!("images -q --filter until={time} copy")).lines().count();
+    assert_eq!([created, created + jiff::SignedDuration::from_micros(1)].map(older_than), [0, 2]);
     assert!(docker.ok("rmi copy:one").contains("Untagged: copy:one"));
     docker.ok("rmi copy:two");
     assert!(docker.fails("rmi copy:two").err.contains("No such image: copy:two"));
