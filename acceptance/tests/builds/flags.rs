@@ -87,7 +87,9 @@ fn an_old_client_limits_its_steps_and_names_a_cache(bench: &Bench) {
     let first = old.ok(&format!("run --rm {name} cat /drawn"));
     old.ok(&format!("rmi {name}"));
     bench.gantry().ok("builder prune --all --force");
-    old.ok(&format!("build -t again --cache-from {name} {}", drawn.path().display()));
+    let caches = format!("{name},{name}:missing,{}", "7".repeat(64));
+    let told = old.ok(&format!("build -t again --cache-from {caches} {}", drawn.path().display()));
+    has(&told, &["drawn:missing can't be read"]);
     assert_eq!(old.ok("run --rm again cat /drawn"), first);
 }
 

@@ -104,6 +104,13 @@ impl Work {
         if opened.as_ref().is_ok_and(ForeignCache::is_empty) {
             entry.output(true, b"it has no steps of Gantry's builder\n".to_vec());
         }
+        if opened.is_err() {
+            // Classic clients see only the output of this step.
+            entry.output(
+                true,
+                format!("the cache {place} can't be read; the build goes on without it\n").into_bytes(),
+            );
+        }
         entry.done(opened).ok().map(|cache| cache.with_keys(|key| self.tenant().turn(key)))
     }
 }

@@ -6,10 +6,12 @@ use base64::Engine as _;
 use gantry_api::auth::AuthConfig;
 use gantry_images::RegistryAuth;
 use gantry_model::container::NetworkMode;
+use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::{Reference, registry_at};
 use http::HeaderMap;
 use serde::Deserialize;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// What a classic client orders.
@@ -74,7 +76,7 @@ impl Order {
 fn refuse_impossible(call: &Call) -> Result<(), ApiError> {
     if call.query.flag("squash") {
         return Err(ApiError::bad_request(
-            "build with squash: layers are not merged; end the Dockerfile with `FROM scratch` and `COPY --from=STAGE / /`",
+            "build with squash: layers are not merged; add a stage `FROM scratch` with `COPY --from=STAGE / /`, and repeat ENV, USER, CMD and the like there",
         ));
     }
     match call.query.text("isolation") {
@@ -85,12 +87,14 @@ fn refuse_impossible(call: &Call) -> Result<(), ApiError> {
     }
 }
 
-/// The images of the parameter `cachefrom`, as BuildKit's clients write them.
+/// The images of the parameter `cachefrom`, as BuildKit's clients write them. It may also have ids, which no registry knows. The
+/// steps of this node are used anyway.
 fn cache_imports(call: &Call) -> Result<Option<String>, ApiError> {
     let images: Option<Vec<String>> = call.query.json("cachefrom")?;
-    let import = |image| serde_json::json!({"Type": "registry", "Attrs": {"ref": image}});
-    let images = images.filter(|images| !images.is_empty());
-    Ok(images.map(|images| images.into_iter().map(import).collect::<serde_json::Value>().to_string()))
+    let is_name = |image: &String| Digest::parse(image).is_err() && Reference::parse(image).is_ok();
+    let import = |image| json!({"Type": "registry", "Attrs": {"ref": image}});
+    let imports: Vec<Value> = images.into_iter().flatten().filter(is_name).map(import).collect();
+    Ok((!imports.is_empty()).then(|| Value::from(imports).to_string()))
 }
 
 fn named_network(mode: &str) -> Option<NetworkMode> {
