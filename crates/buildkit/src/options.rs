@@ -6,13 +6,14 @@ mod read;
 pub use context::Context;
 pub use read::InvalidOption;
 
+use gantry_model::container::Resources;
 use gantry_model::platform::Platform;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
 /// Options of one build. Few are printed, since people put passwords into build arguments.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq)]
 pub struct Options {
     /// Where the files of COPY come from.
     pub context: Context,
@@ -55,7 +56,7 @@ pub struct Options {
     /// `--cgroup-parent`.
     pub cgroup_parent: Option<String>,
     /// `--memory`, `--cpu-quota` and the like.
-    pub limits: Limits,
+    pub limits: Resources,
     /// What `--check` or `--call` wants to know in place of a build.
     pub question: Option<Question>,
     /// Whether files that are newer than `SOURCE_DATE_EPOCH` get that time. Stock clients say it with an exporter.
@@ -64,25 +65,6 @@ pub struct Options {
     pub attestations: BTreeMap<String, String>,
     /// Directories that another session than the build's has, with its id.
     pub sessions: BTreeMap<String, String>,
-}
-
-/// What each step may use. The units are those of a container's `HostConfig`; 0 and an empty text mean no limit.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Limits {
-    /// Bytes of memory.
-    pub memory: i64,
-    /// Bytes of memory and swap together; -1: any amount of swap.
-    pub memory_swap: i64,
-    /// Weight among other processes.
-    pub cpu_shares: i64,
-    /// Length of a period in microseconds.
-    pub cpu_period: i64,
-    /// Microseconds of processor time in each period.
-    pub cpu_quota: i64,
-    /// Processors, as in `0-2,5`.
-    pub cpuset_cpus: String,
-    /// Memory nodes, in the same form.
-    pub cpuset_mems: String,
 }
 
 impl Options {
@@ -186,7 +168,7 @@ impl Default for Options {
             shm_size: None,
             ulimits: Vec::new(),
             cgroup_parent: None,
-            limits: Limits::default(),
+            limits: Resources::default(),
             question: None,
             rewrites_times: false,
             attestations: BTreeMap::new(),

@@ -189,22 +189,14 @@ fn surroundings(options: &Options, order: &Order) -> Surroundings {
 }
 
 fn resources(options: &Options) -> Resources {
-    let limits = options.limits.clone();
     let ulimits = options.ulimits.iter().map(|(name, soft, hard)| Ulimit {
         name: name.clone(),
         soft: *soft,
         hard: *hard,
     });
     Resources {
-        memory: limits.memory,
-        memory_swap: limits.memory_swap,
-        cpu_shares: limits.cpu_shares,
-        cpu_period: limits.cpu_period,
-        cpu_quota: limits.cpu_quota,
-        cpuset_cpus: limits.cpuset_cpus,
-        cpuset_mems: limits.cpuset_mems,
         ulimits: ulimits.collect(),
         cgroup_parent: options.cgroup_parent.clone().unwrap_or_default(),
-        ..Resources::default()
+        ..options.limits.clone()
     }
 }
