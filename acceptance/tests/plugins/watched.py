@@ -17,6 +17,14 @@ import plugin
 serve = plugin.serve
 
 
+def huge():
+    """The answer comes in pieces. On a busy machine, making it whole takes longer than the daemon waits."""
+    yield b'{"More": "'
+    for _ in range(1000):
+        yield b"x" * 100_000
+    yield b'"}'
+
+
 def watched(socket, method, call):
     def answer(request):
         with open(socket + ".calls", "a") as calls:
@@ -28,7 +36,7 @@ def watched(socket, method, call):
         if fault == "die":
             os._exit(1)
         if fault == "huge":
-            return {"More": "x" * 100_000_000}
+            return huge()
         return call(request) if fault in (None, "hang") else json.loads(fault)
 
     return answer
