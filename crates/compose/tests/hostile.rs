@@ -1,8 +1,9 @@
 //! Foreign files give an error soon and in bounded memory, never a crash.
 
 use gantry_compose::{Cause, Error, Host, Limit, Request, Unreadable, Variables, load};
+use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Files in memory.
 struct Files(BTreeMap<String, String>);
@@ -17,12 +18,18 @@ impl Host for Files {
     }
 }
 
+/// The processor time of this thread. Unlike the time of day, it does not depend on what else the machine does.
+fn spent() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
+}
+
 /// Loads a project, which must not take long even without optimisation.
 fn answer(files: &[(&str, String)]) -> Result<usize, Error> {
     let files = files.iter().map(|(name, text)| (format!("/p/{name}"), text.clone())).collect();
-    let start = Instant::now();
+    let start = spent();
     let loaded = load(&Request { folder: "/p".to_owned(), ..Request::default() }, &Files(files));
-    assert!(start.elapsed() < Duration::from_secs(20), "took {:?}", start.elapsed());
+    let time = spent() - start;
+    assert!(time < Duration::from_secs(20), "took {time:?}");
     loaded.map(|loaded| loaded.project.services.len())
 }
 

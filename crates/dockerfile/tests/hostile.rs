@@ -3,7 +3,8 @@
 use gantry_dockerfile::{Base, Options, Plan, Source, parse};
 use gantry_model::platform::Platform;
 use proptest::prelude::*;
-use std::time::{Duration, Instant};
+use rustix::time::{ClockId, clock_gettime};
+use std::time::Duration;
 
 /// Does all that can be done with a text.
 fn carry_out(text: &[u8]) {
@@ -27,6 +28,11 @@ fn carry_out(text: &[u8]) {
         }
     }
     assert!(!matches!(plan.from(plan.target()), Source::Context));
+}
+
+/// The processor time of this thread. Unlike the time of day, it does not depend on what else the machine does.
+fn spent() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
 }
 
 #[test]
@@ -62,9 +68,9 @@ fn large_files_take_linear_time() {
         ("one word", "a".repeat(500_000)),
     ];
     for (name, text) in cases {
-        let begin = Instant::now();
+        let begin = spent();
         carry_out(text.as_bytes());
-        let time = begin.elapsed();
+        let time = spent() - begin;
         assert!(time < Duration::from_secs(15), "{name} takes {time:?}");
     }
 }

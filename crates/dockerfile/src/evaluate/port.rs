@@ -9,6 +9,9 @@ use gantry_model::overlay::Transport;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+/// What a port takes from the budget. All ports of a protocol can be named sixteen times.
+const COST: usize = 250;
+
 impl Evaluator<'_> {
     /// Exposes ports, and tells them as the history does.
     pub(super) fn expose(&mut self, ports: &[String], written: &Written) -> Result<Vec<String>, Error> {
@@ -17,7 +20,7 @@ impl Evaluator<'_> {
             let words = self.word(port, written)?;
             for word in words.split_whitespace() {
                 let (range, protocol) = self.port(word, written)?;
-                self.budget.spend(range.clone().count() * 64)?;
+                self.budget.spend(range.clone().count() * COST)?;
                 for number in range {
                     let port = Port { number, protocol };
                     exposed.push(port.to_string());
