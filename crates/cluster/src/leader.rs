@@ -15,7 +15,7 @@ use jiff::SignedDuration;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// How often to check who leads.
+/// How often to check who leads. Leadership ends when a time has passed, so there is no event to wait for.
 const TICK: Duration = Duration::from_millis(50);
 /// How long a new leader waits for the first heartbeats of the other managers.
 const CLOCKS: Duration = Duration::from_secs(5);
@@ -43,6 +43,20 @@ impl Term {
             store
                 .clocks()
                 .note(&node.id, now.checked_add(SignedDuration::from_millis(node.clock_skew)).unwrap_or(now));
+        }
+    }
+
+    /// Writes empty batches while heartbeats find no majority. openraft drops the answer to a heartbeat when the next one is due,
+    /// but it counts a late answer to an entry. Only one batch is open at a time, so the log of a leader that is cut off does not grow.
+    async fn keep_majority(&self) {
+        let Manager { store, timing, .. } = &self.manager;
+        while store.embedded().is_some() && self.pause(timing.raft_heartbeat / 2).await {
+            if store.leaderless() > timing.raft_heartbeat * 2
+                && store.is_settled()
+                && store.voters().len() > 1
+            {
+                drop(self.end.run_until_cancelled(store.propose(Vec::new())).await);
+            }
         }
     }
 
@@ -97,6 +111,7 @@ async fn lead(manager: &Manager, stopped: &CancellationToken) {
     };
     tokio::join!(
         watcher,
+        term.keep_majority(),
         async {
             term.learn_time().await;
             tokio::join!(plan::run(term.clone()), nodes::run(term.clone()))

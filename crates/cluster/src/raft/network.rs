@@ -31,7 +31,9 @@ use tonic::{Request, Status};
 pub const GENERATION: &str = "gantry-generation";
 /// Bytes of a snapshot in one message.
 const PART: usize = 1 << 20;
-/// openraft gives each call one heartbeat's time. A large entry would then be sent again for ever, so its size counts, too.
+/// openraft gives each call one heartbeat's time. A manager with a slow disk, a long way or much else to do needs longer for entries.
+const FOR_ENTRIES: Duration = Duration::from_secs(1);
+/// A large entry would be sent again for ever, so its size counts, too.
 const PER_BYTE: Duration = Duration::from_micros(1);
 /// Pause before another call to a node that did not answer.
 const RETRY: Duration = Duration::from_millis(100);
@@ -175,6 +177,10 @@ impl RaftNetworkV2<Types> for Peer {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        self.client(option.hard_ttl()).await?;
+        // openraft drops a heartbeat when the next one is due.
+        let _call = self.link.call();
+        let option = RPCOption::new(option.hard_ttl().max(FOR_ENTRIES));
         call!(self, append, rpc, option)
     }
 

@@ -3,6 +3,7 @@
 mod any_store;
 #[path = "../lab/mod.rs"]
 mod lab;
+mod slow;
 
 use gantry_cluster::{ErrorKind, Timing};
 use gantry_model::node::Reachability;
