@@ -271,7 +271,7 @@ fn is_ancestor(images: &Store, container: &ContainerView, value: &str) -> bool {
 
 /// Converts an error of the image store.
 fn image_error(error: gantry_images::Error) -> Error {
-    Error::Images(crate::error::whole(&error))
+    Error::Images(Box::new(error))
 }
 
 fn refused(act: &'static str, container: &Container, reason: &str) -> Error {

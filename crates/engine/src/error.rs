@@ -2,6 +2,8 @@
 //! the HTTP status.
 
 pub use gantry_model::error::chain as whole;
+use gantry_runtime::monitor::Failure;
+use rustix::io::Errno;
 use std::path::PathBuf;
 
 /// The kind of an error. The HTTP layer maps it to a status in one match.
@@ -132,36 +134,35 @@ pub enum Error {
     #[error("{0}")]
     Forbidden(String),
     /// There is no such network.
+    #[error("network {0} not found")]
+    NoSuchNetwork(String),
+    /// The network layer refused or failed.
+    #[error(transparent)]
+    Network(Box<gantry_network::NetworkError>),
+    /// The cluster gave no attachment to one of its networks. This is its answer.
     #[error("{0}")]
-    NetworkNotFound(String),
-    /// Another container publishes the port. The sentence names it.
-    #[error("{0}")]
-    PortAllocated(String),
-    /// The network layer failed. This is its complete chain of causes.
-    #[error("{0}")]
-    Network(String),
-    /// The image store failed. This is its complete chain of causes.
-    #[error("{0}")]
-    Images(String),
+    Attachment(String),
+    /// The image store failed.
+    #[error(transparent)]
+    Images(Box<gantry_images::Error>),
+    /// The kernel refused something in a sandbox.
+    #[error("{act}")]
+    Sandbox {
+        /// The failed action and its object.
+        act: String,
+        /// The cause.
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     /// The engine does not support this.
     #[error("{0}")]
     NotImplemented(String),
-    /// The container's process could not be started.
-    #[error("failed to create task for container: {message}")]
-    Start {
-        /// The runtime's complete chain of causes.
-        message: String,
-        /// 126, 127 or 128.
-        exit_code: i32,
-    },
-    /// A process inside the container could not be started.
-    #[error("OCI runtime exec failed: {message}")]
-    ExecStart {
-        /// The runtime's complete chain of causes.
-        message: String,
-        /// 126 or 127.
-        exit_code: i32,
-    },
+    /// The container's process could not be started. The exit code is 126, 127 or 128.
+    #[error("failed to create task for container: {0}")]
+    Start(Failure),
+    /// The same for a further process in the container.
+    #[error("OCI runtime exec failed: {0}")]
+    ExecStart(Failure),
     /// A system call on a path failed.
     #[error("{act} {}", path.display())]
     Io {
@@ -233,7 +234,7 @@ impl Error {
             | Self::NoSuchVolumeDriver(_)
             | Self::NoSuchImage(_)
             | Self::NoSuchPath { .. }
-            | Self::NetworkNotFound(_) => ErrorKind::NotFound,
+            | Self::NoSuchNetwork(_) => ErrorKind::NotFound,
             Self::Plugin(gantry_plugin::Error::NotFound(_) | gantry_plugin::Error::OtherKind { .. }) => {
                 ErrorKind::NotFound
             }
@@ -254,17 +255,22 @@ impl Error {
             Self::Already(..) => ErrorKind::NotModified,
             Self::Forbidden(_) => ErrorKind::Forbidden,
             Self::NotImplemented(_) => ErrorKind::NotImplemented,
-            // Docker answers 400 if the command itself cannot be executed, and 500 otherwise.
-            Self::Start { exit_code: 126 | 127, .. } | Self::ExecStart { exit_code: 126 | 127, .. } => {
+            Self::Start(failure) | Self::ExecStart(failure) if is_clients_fault(failure) => {
                 ErrorKind::InvalidParameter
             }
-            Self::Start { message, .. } | Self::ExecStart { message, .. } if refused_by_kernel(message) => {
-                ErrorKind::InvalidParameter
-            }
-            Self::Start { .. }
-            | Self::ExecStart { .. }
-            | Self::PortAllocated(_)
-            | Self::Network(_)
+            // Docker answers 500 for a port that is taken.
+            Self::Network(_) if self.is_port_allocated() => ErrorKind::System,
+            Self::Network(error) => match error.kind() {
+                gantry_network::ErrorKind::NotFound => ErrorKind::NotFound,
+                gantry_network::ErrorKind::Invalid => ErrorKind::InvalidParameter,
+                gantry_network::ErrorKind::Conflict => ErrorKind::Conflict,
+                gantry_network::ErrorKind::Forbidden => ErrorKind::Forbidden,
+                gantry_network::ErrorKind::Internal => ErrorKind::System,
+            },
+            Self::Start(_)
+            | Self::ExecStart(_)
+            | Self::Attachment(_)
+            | Self::Sandbox { .. }
             | Self::Images(_)
             | Self::Io { .. }
             | Self::Root(_)
@@ -276,22 +282,29 @@ impl Error {
         }
     }
 
+    /// Whether another container publishes a port that was asked for.
+    pub fn is_port_allocated(&self) -> bool {
+        matches!(self, Self::Network(error) if matches!(**error, gantry_network::NetworkError::PortAllocated { .. }))
+    }
+
+    /// The exit code of a process that could not be started.
+    pub fn exit_code(&self) -> Option<i32> {
+        match self {
+            Self::Start(failure) | Self::ExecStart(failure) => Some(failure.exit_code),
+            _ => None,
+        }
+    }
+
     /// The message with all its causes, joined by `: `.
     pub fn whole(&self) -> String {
         whole(self)
     }
 }
 
-/// Whether a start failed because the kernel refused a requested value, which the message names.
-fn refused_by_kernel(message: &str) -> bool {
-    const REFUSALS: [&str; 5] = [
-        "Invalid argument",
-        "Numerical result out of range",
-        "File name too long",
-        "Argument list too long",
-        "Value too large for defined data type",
-    ];
-    REFUSALS.iter().any(|refusal| message.ends_with(refusal))
+/// Whether a start failed because the command cannot be executed, or the kernel refused a requested value.
+fn is_clients_fault(failure: &Failure) -> bool {
+    matches!(failure.exit_code, 126 | 127)
+        || failure.is_any(&[Errno::INVAL, Errno::RANGE, Errno::NAMETOOLONG, Errno::TOOBIG, Errno::OVERFLOW])
 }
 
 /// The result type of this crate.

@@ -12,6 +12,7 @@ use gantry_linux::root::{Links, Root};
 use gantry_linux::user::{self, Identity};
 use gantry_linux::userns::Shift;
 use gantry_model::container::{MountSource as Source, clean_path};
+use gantry_runtime::monitor::Failure;
 use rustix::fs::{FileType, Stat};
 use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};
@@ -182,14 +183,14 @@ pub(crate) fn identity(rootfs: &Rootfs, user: &str, groups: &[String]) -> Result
     let passwd = layered_text(rootfs, "etc/passwd")?;
     let group = layered_text(rootfs, "etc/group")?;
     user::resolve_in(&passwd, &group, user, groups)
-        .map_err(|error| Error::Start { message: error.to_string(), exit_code: 126 })
+        .map_err(|error| Error::Start(Failure::new(error.to_string(), 126)))
 }
 
 /// The identity of a process in a running container.
 pub(crate) fn identity_in(container: &Container, user: &str, groups: &[String]) -> Result<Identity> {
     let place = running_root(container)?.ok_or_else(|| Error::NotRunning(container.id.to_string()))?;
     user::resolve(&place.root, user, groups)
-        .map_err(|error| Error::ExecStart { message: error.to_string(), exit_code: 126 })
+        .map_err(|error| Error::ExecStart(Failure::new(error.to_string(), 126)))
 }
 
 /// Reads a small text file from the layers; empty if there is none. Nothing is mounted for this, unless there

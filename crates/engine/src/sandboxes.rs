@@ -76,17 +76,7 @@ impl std::fmt::Debug for Sandboxes {
 
 /// Converts an error of the network layer.
 pub(crate) fn error(error: NetworkError) -> Error {
-    let text = crate::error::whole(&error);
-    if matches!(error, NetworkError::PortAllocated { .. }) {
-        return Error::PortAllocated(text);
-    }
-    match error.kind() {
-        gantry_network::ErrorKind::NotFound => Error::NetworkNotFound(text),
-        gantry_network::ErrorKind::Invalid => Error::Parameter(text),
-        gantry_network::ErrorKind::Conflict => Error::Conflict(text),
-        gantry_network::ErrorKind::Forbidden => Error::Forbidden(text),
-        gantry_network::ErrorKind::Internal => Error::Network(text),
-    }
+    Error::Network(Box::new(error))
 }
 
 /// Standalone sandboxes.

@@ -49,7 +49,8 @@ fn load(store: &Arc<Store>, image: &Image, reports: &Reports) -> Result<()> {
         let written =
             scope.spawn(|| write(image, &known, io::BufWriter::with_capacity(256 << 10, writer), reports));
         let loaded = store.load(reader, None).map(drop).map_err(failed("load it"));
-        let is_cut = |error: &Error| gantry_model::error::chain(error).ends_with("roken pipe");
+        let is_cut =
+            |error: &Error| gantry_model::error::errno(error) == Some(rustix::io::Errno::PIPE.raw_os_error());
         match written.join().unwrap_or_else(|_| Err(failed("write its archive")("the thread ended"))) {
             // If the store gives up, the writer learns only that.
             Err(error) if !is_cut(&error) => Err(error),

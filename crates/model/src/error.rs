@@ -20,6 +20,12 @@ pub fn chain(error: &dyn Error) -> String {
     text
 }
 
+/// The number of the system's error (errno(3)) among an error and its causes.
+pub fn errno(error: &(dyn Error + 'static)) -> Option<i32> {
+    let mut causes = std::iter::successors(Some(error), |&error| error.source());
+    causes.find_map(|cause| cause.downcast_ref::<std::io::Error>()?.raw_os_error())
+}
+
 /// Removes the numbers that Rust adds to system errors, such as `… (os error 2)`. Users search for the words.
 pub fn plain(text: String) -> String {
     const BEFORE: &str = " (os error ";
@@ -57,6 +63,7 @@ mod tests {
         assert_eq!(chain(&mount), "mount proc: No such file or directory");
         let start = Failed { act: "start web", source: Box::new(mount) };
         assert_eq!(chain(&start), "start web: mount proc: No such file or directory");
+        assert_eq!(errno(&start), Some(2));
         let repeats = Failed { act: "open x: No such file or directory", source: system() };
         assert_eq!(chain(&repeats), "open x: No such file or directory");
     }

@@ -12,6 +12,8 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, SocketFlags, SocketType,
 };
 
+use crate::error::Failure;
+
 /// What the first process tells.
 #[derive(Debug)]
 pub enum FromInit {
@@ -33,12 +35,7 @@ pub enum FromInit {
     /// Everything is ready for the start. The master of the terminal is attached if there is one.
     Ready(Option<OwnedFd>),
     /// It could not go on.
-    Failed {
-        /// Exit code to report.
-        exit_code: i32,
-        /// The whole chain of causes.
-        message: String,
-    },
+    Failed(Failure),
 }
 
 /// What the runtime tells the first process.
@@ -103,9 +100,11 @@ impl Channel {
             }
             FromInit::Listener(listener) => send(self.fd.as_fd(), b"l", Some(listener.as_fd())),
             FromInit::Ready(terminal) => send(self.fd.as_fd(), b"r", terminal.as_ref().map(AsFd::as_fd)),
-            FromInit::Failed { exit_code, message } => {
-                let mut packet = vec![b'f', u8::try_from(*exit_code).unwrap_or(125)];
-                packet.extend(message.bytes().take(LONGEST - 2));
+            FromInit::Failed(Failure { message, exit_code, errno }) => {
+                let errno = errno.and_then(|errno| u8::try_from(errno).ok());
+                let mut packet = errno.map_or(vec![b'f'], |errno| vec![b'e', errno]);
+                packet.push(u8::try_from(*exit_code).unwrap_or(125));
+                packet.extend(message.bytes().take(LONGEST - packet.len()));
                 send(self.fd.as_fd(), &packet, None)
             }
         }
@@ -139,12 +138,16 @@ impl Channel {
                 None => return Err(io::Error::from(io::ErrorKind::InvalidData)),
             },
             Some((b'r', _)) => Some(FromInit::Ready(fd)),
-            Some((_, rest)) => Some(FromInit::Failed {
-                exit_code: rest.first().copied().map_or(125, i32::from),
-                message: String::from_utf8_lossy(rest.get(1..).unwrap_or_default()).into_owned(),
-            }),
+            Some((b'e', [errno, rest @ ..])) => Some(failed(rest, Some((*errno).into()))),
+            Some((_, rest)) => Some(failed(rest, None)),
         })
     }
+}
+
+/// Reads an exit code and a message.
+fn failed(bytes: &[u8], errno: Option<i32>) -> FromInit {
+    let (exit_code, message) = bytes.split_first().unwrap_or((&125, &[]));
+    FromInit::Failed(Failure { errno, ..Failure::new(String::from_utf8_lossy(message), (*exit_code).into()) })
 }
 
 impl AsFd for Channel {
@@ -228,10 +231,11 @@ mod tests {
         let file = std::fs::File::open("/dev/null").unwrap();
         init.report(&FromInit::Ready(Some(file.into()))).unwrap();
         assert!(matches!(runtime.next().unwrap(), Some(FromInit::Ready(Some(_)))));
-        init.report(&FromInit::Failed { exit_code: 127, message: "m".into() }).unwrap();
+        let failure = Failure { errno: Some(2), ..Failure::new("m", 127) };
+        init.report(&FromInit::Failed(failure.clone())).unwrap();
         drop(init);
-        let Some(FromInit::Failed { exit_code, message }) = runtime.next().unwrap() else { panic!() };
-        assert_eq!((exit_code, message.as_str()), (127, "m"));
+        let Some(FromInit::Failed(heard)) = runtime.next().unwrap() else { panic!() };
+        assert_eq!(heard, failure);
         assert!(runtime.next().unwrap().is_none());
     }
 
@@ -239,9 +243,12 @@ mod tests {
     fn last_words_are_heard_although_the_speaker_did_not_listen() {
         let (runtime, init) = Channel::pair().unwrap();
         runtime.tell(ToInit::CgroupsReady).unwrap();
-        init.report(&FromInit::Failed { exit_code: 126, message: "last".into() }).unwrap();
+        init.report(&FromInit::Failed(Failure::new("last", 126))).unwrap();
         drop(init);
-        assert!(matches!(runtime.next().unwrap(), Some(FromInit::Failed { exit_code: 126, .. })));
+        assert!(matches!(
+            runtime.next().unwrap(),
+            Some(FromInit::Failed(Failure { exit_code: 126, errno: None, .. }))
+        ));
         assert!(runtime.next().unwrap().is_none());
     }
 

@@ -6,6 +6,8 @@ use std::{io, path::PathBuf};
 use gantry_linux::{
     cgroup::CgroupError, dbus::DbusError, mount::MountError, root::RootError, seccomp::CompileError,
 };
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 
 use crate::oci::DocumentError;
 
@@ -87,14 +89,9 @@ pub enum Error {
         /// Why not.
         problem: String,
     },
-    /// The message of the container's first process before it ended.
-    #[error("{message}")]
-    Child {
-        /// Its chain of sentences.
-        message: String,
-        /// The exit code that goes with it.
-        exit_code: i32,
-    },
+    /// What the container's first process said before it ended.
+    #[error(transparent)]
+    Child(Failure),
     /// It ended without a word.
     #[error("the container's first process ended during {during} ({how})")]
     ChildGone {
@@ -221,11 +218,64 @@ impl Error {
         match self {
             Error::NoProgram { .. } => 127,
             Error::NotExecutable { .. } => 126,
-            Error::Child { exit_code, .. } => *exit_code,
+            Error::Child(failure) => failure.exit_code,
             Error::External { message, .. } => exit_code_of_message(message),
             _ => 125,
         }
     }
+
+    /// The kernel's reason, if it was the kernel that refused.
+    fn errno(&self) -> Option<i32> {
+        match self {
+            Error::Child(failure) => failure.errno,
+            Error::Network { source, .. } => source.errno().map(Errno::raw_os_error),
+            Error::External { message, .. } => errno_of_message(message),
+            _ => gantry_model::error::errno(self),
+        }
+    }
+}
+
+/// An error on its way to another process.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
+pub struct Failure {
+    /// The whole chain of causes.
+    pub message: String,
+    /// 127: the program does not exist. 126: it cannot be executed. 125: anything else.
+    pub exit_code: i32,
+    /// The kernel's reason (errno(3)), if it was the kernel that refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub errno: Option<i32>,
+}
+
+impl Failure {
+    /// A failure in which the kernel has no part.
+    pub fn new(message: impl Into<String>, exit_code: i32) -> Self {
+        Self { message: message.into(), exit_code, errno: None }
+    }
+
+    /// Whether the kernel gave one of these reasons.
+    pub fn is_any(&self, reasons: &[Errno]) -> bool {
+        reasons.iter().any(|reason| self.errno == Some(reason.raw_os_error()))
+    }
+}
+
+impl From<&Error> for Failure {
+    fn from(error: &Error) -> Self {
+        Self {
+            message: gantry_model::error::chain(error),
+            exit_code: error.exit_code(),
+            errno: error.errno(),
+        }
+    }
+}
+
+/// Other runtimes give only a text. crun ends it with the words of strerror(3), and runc with the same in lower case.
+fn errno_of_message(message: &str) -> Option<i32> {
+    let is_named = |part: &str, errno: i32| {
+        part.trim().eq_ignore_ascii_case(&gantry_model::error::chain(&io::Error::from_raw_os_error(errno)))
+    };
+    message.rsplit([':', ';']).find_map(|part| (1..=libc::EHWPOISON).find(|errno| is_named(part, *errno)))
 }
 
 /// How runc's and crun's words for a failed exec map to exit codes, as Docker does it.
@@ -257,7 +307,7 @@ impl<T> Act<T> for std::result::Result<T, io::Error> {
     }
 }
 
-impl<T> Act<T> for std::result::Result<T, rustix::io::Errno> {
+impl<T> Act<T> for std::result::Result<T, Errno> {
     fn act(self, words: impl FnOnce() -> String) -> Result<T> {
         self.map_err(|source| Error::Io { act: words(), source: source.into() })
     }
@@ -292,5 +342,13 @@ mod tests {
         assert_eq!(code("exec: \"/x\": stat /x: no such file or directory"), 127);
         assert_eq!(code("exec: \"/x\": permission denied"), 126);
         assert_eq!(code("bad config"), 125);
+    }
+
+    #[test]
+    fn the_kernels_reason_does_not_depend_on_the_operands() {
+        let error = Err::<(), _>(Errno::NOENT).act(|| "chdir to /Permission denied".to_owned()).unwrap_err();
+        assert_eq!(Failure::from(&error).errno, Some(libc::ENOENT));
+        assert_eq!(errno_of_message("chdir to \"/permission denied\": not a directory"), Some(libc::ENOTDIR));
+        assert_eq!(errno_of_message("bad config"), None);
     }
 }

@@ -324,7 +324,7 @@ fn launch_inside(mut job: Job, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child,
 fn await_ready(child: &Child, channel: &Channel, id: &str) -> Result<Option<OwnedFd>> {
     match channel.next().act(|| "listen to the process".to_owned())? {
         Some(FromInit::Ready(terminal)) => Ok(terminal),
-        Some(FromInit::Failed { exit_code, message }) => Err(Error::Child { message, exit_code }),
+        Some(FromInit::Failed(failure)) => Err(Error::Child(failure)),
         _ => Err(Error::EntrantGone { id: id.to_owned(), how: launch::how_it_ended(child) }),
     }
 }
@@ -333,10 +333,7 @@ fn await_ready(child: &Child, channel: &Channel, id: &str) -> Result<Option<Owne
 fn run(job: Job, channel: &Channel) -> ! {
     let Err(error) = become_program(job, channel) else { process::exit_now(1) };
     // If the runtime is gone, there is nobody to tell.
-    let _ = channel.report(&FromInit::Failed {
-        exit_code: error.exit_code(),
-        message: gantry_model::error::chain(&error),
-    });
+    let _ = channel.report(&FromInit::Failed((&error).into()));
     process::exit_now(1)
 }
 

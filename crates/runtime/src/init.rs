@@ -76,10 +76,7 @@ pub fn run(mut plan: Plan, channel: Channel) -> ! {
 
 fn fail(channel: &Channel, error: &Error) -> ! {
     // If the runtime is gone, there is nobody to tell.
-    let _ = channel.report(&FromInit::Failed {
-        exit_code: error.exit_code(),
-        message: gantry_model::error::chain(&error),
-    });
+    let _ = channel.report(&FromInit::Failed(error.into()));
     process::exit_now(1)
 }
 

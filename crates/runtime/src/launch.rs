@@ -413,9 +413,7 @@ impl Making<'_> {
                     }
                 }
                 Some(FromInit::Ready(terminal)) => return Ok(terminal),
-                Some(FromInit::Failed { exit_code, message }) => {
-                    return Err(Error::Child { message, exit_code });
-                }
+                Some(FromInit::Failed(failure)) => return Err(Error::Child(failure)),
                 Some(FromInit::AwaitIds | FromInit::AwaitOffsets | FromInit::FirstProcess { .. }) => {
                     return Err(Error::ChildGone {
                         during: "its creation",
@@ -445,7 +443,7 @@ fn channel_failure(error: &Error, channel: &Channel) -> Option<Error> {
     let now = Timespec { tv_sec: 0, tv_nsec: 0 };
     let readable = poll(&mut [PollFd::new(channel, PollFlags::IN)], Some(&now)).is_ok_and(|count| count > 0);
     match readable.then(|| channel.next()) {
-        Some(Ok(Some(FromInit::Failed { exit_code, message }))) => Some(Error::Child { message, exit_code }),
+        Some(Ok(Some(FromInit::Failed(failure)))) => Some(Error::Child(failure)),
         _ => None,
     }
 }
@@ -474,9 +472,7 @@ pub fn outcome(channel: &Channel, agent: Option<&Agent>) -> Result<()> {
                 return Ok(());
             }
             (Some(FromInit::Listener(listener)), Some(agent)) => agent.give(&listener)?,
-            (Some(FromInit::Failed { exit_code, message }), _) => {
-                return Err(Error::Child { message, exit_code });
-            }
+            (Some(FromInit::Failed(failure)), _) => return Err(Error::Child(failure)),
             _ => return Err(Error::ChildGone { during: "its start", how: "an unexpected answer".into() }),
         }
     }

@@ -17,6 +17,7 @@ mod serve;
 mod stdio;
 mod subject;
 
+pub use crate::error::Failure;
 pub use config::{
     LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, Restore, RuntimeChoice, WhenFull,
 };

@@ -92,9 +92,7 @@ fn hand_over(channel: &Channel, cloned: Result<Cloned>) -> Side {
     let report = match cloned {
         Ok(Cloned::Child) => return Side::First,
         Ok(Cloned::Parent(child)) => FromInit::FirstProcess { pid: child.pid, pidfd: child.pidfd },
-        Err(error) => {
-            FromInit::Failed { exit_code: error.exit_code(), message: gantry_model::error::chain(&error) }
-        }
+        Err(error) => FromInit::Failed((&error).into()),
     };
     // If the runtime is gone, there is nobody to tell. The first process notices that too, and ends by
     // itself.
@@ -118,7 +116,7 @@ fn attend(stage: &Child, channel: &Channel, maps: Option<&IdMaps>, offsets: &str
                 channel.tell(ToInit::OffsetsSet).act(|| "tell the stage of its offsets".to_owned())?;
             }
             Some(FromInit::FirstProcess { pid, pidfd }) => return Ok(Child { pid, pidfd }),
-            Some(FromInit::Failed { exit_code, message }) => return Err(Error::Child { message, exit_code }),
+            Some(FromInit::Failed(failure)) => return Err(Error::Child(failure)),
             Some(FromInit::AwaitHooks | FromInit::Ready(_) | FromInit::Listener(_)) | None => {
                 return Err(Error::ChildGone { during: "its namespaces", how: "without a word".into() });
             }

@@ -9,7 +9,9 @@ use std::{
     process::Stdio,
 };
 
-use gantry_runtime::monitor::{ExitStatus, FrameKind, LogConfig, MonitorKind, Report, Subscription, frame};
+use gantry_runtime::monitor::{
+    ExitStatus, Failure, FrameKind, LogConfig, MonitorKind, Report, Subscription, frame,
+};
 use harness::{Limited, RUNTIME, Sandbox, await_that, leftovers};
 
 #[test]
@@ -58,7 +60,9 @@ fn failures_are_reported_with_their_chain_and_code() {
     let sandbox = Sandbox::new(&["/nope"]);
     let mut monitor = sandbox.monitor("m", &sandbox.monitor_config());
     match monitor.report() {
-        Report::Failed { message, exit_code: 127 } => assert!(message.contains("no such file"), "{message}"),
+        Report::Failed(Failure { message, exit_code: 127, .. }) => {
+            assert!(message.contains("no such file"), "{message}")
+        }
         other => panic!("{other:?}"),
     }
     assert!(leftovers(&sandbox).is_empty());
@@ -71,7 +75,9 @@ fn failures_are_reported_with_their_chain_and_code() {
     monitor.created();
     monitor.start();
     match monitor.report() {
-        Report::Failed { message, exit_code: 127 } => assert!(message.contains("/bin/broken"), "{message}"),
+        Report::Failed(Failure { message, exit_code: 127, .. }) => {
+            assert!(message.contains("/bin/broken"), "{message}")
+        }
         other => panic!("{other:?}"),
     }
     let status = monitor.exit_status();
@@ -269,7 +275,7 @@ fn an_exec_has_a_monitor_of_its_own() {
     process.args = vec!["nope".into()];
     fs::write(&document, serde_json::to_vec(&process).unwrap()).unwrap();
     let mut exec = sandbox.monitor("e2", &config);
-    assert!(matches!(exec.report(), Report::Failed { exit_code: 127, .. }));
+    assert!(matches!(exec.report(), Report::Failed(Failure { exit_code: 127, .. })));
     sandbox.output(&["kill", &sandbox.id, "KILL"]);
     assert_eq!(container.exit_status().exit_code, 137);
 }
@@ -362,5 +368,5 @@ fn runc_with_a_terminal_and_its_failures_come_through() {
     } else {
         first
     };
-    assert!(matches!(&failed, Report::Failed { exit_code: 127, .. }), "{failed:?}");
+    assert!(matches!(&failed, Report::Failed(Failure { exit_code: 127, .. })), "{failed:?}");
 }

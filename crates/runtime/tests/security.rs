@@ -218,7 +218,8 @@ fn the_console_is_mounted_over_nothing_that_the_image_chose() {
     let mut monitor = sandbox.monitor("m", &config);
     let report = monitor.report();
     // The mount lands on the link itself or is refused. It never reaches the link's target.
-    if let gantry_runtime::monitor::Report::Failed { message, .. } = &report {
+    if let gantry_runtime::monitor::Report::Failed(gantry_runtime::monitor::Failure { message, .. }) = &report
+    {
         assert!(message.contains("/dev/console"), "{message}");
     }
 }

@@ -111,13 +111,9 @@ impl From<gantry_engine::Error> for ApiError {
         let kind = match &error {
             Error::NoSuchContainer(_) => Some(ErrorKind::NoSuchContainer),
             Error::NoSuchImage(_) => Some(ErrorKind::NoSuchImage),
-            Error::PortAllocated(_) => Some(ErrorKind::PortAllocated),
-            Error::Start { exit_code: 127, .. } | Error::ExecStart { exit_code: 127, .. } => {
-                Some(ErrorKind::ProgramNotFound)
-            }
-            Error::Start { exit_code: 126, .. } | Error::ExecStart { exit_code: 126, .. } => {
-                Some(ErrorKind::ProgramNotExecutable)
-            }
+            _ if error.is_port_allocated() => Some(ErrorKind::PortAllocated),
+            _ if error.exit_code() == Some(127) => Some(ErrorKind::ProgramNotFound),
+            _ if error.exit_code() == Some(126) => Some(ErrorKind::ProgramNotExecutable),
             _ if status == StatusCode::NOT_FOUND => Some(ErrorKind::NotFound),
             _ => None,
         };

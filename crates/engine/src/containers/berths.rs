@@ -6,7 +6,7 @@
 use super::Containers;
 use crate::container::Container;
 use crate::context::blocking;
-use crate::error::{Error, Result, parameter, whole};
+use crate::error::{Error, Result, parameter};
 use crate::locks::Locks;
 use crate::monitor::NamedSocket;
 use crate::record::Record;
@@ -117,7 +117,10 @@ impl Containers {
             io::Result::Ok(socket)
         };
         blocking("opening sockets", move || {
-            let failed = |port, error| Error::Network(format!("listen at port {port}: {}", whole(&error)));
+            let failed = |port, error| Error::Sandbox {
+                act: format!("listen at port {port}"),
+                source: Box::new(error),
+            };
             let named = berth.sockets.iter().map(|one| match give(one.port, &berth) {
                 Ok(socket) => Ok((one.name.clone(), socket)),
                 Err(error) => Err(failed(one.port, error)),

@@ -18,7 +18,7 @@ use crate::record::{LogChoice, Record};
 use crate::run::{self, Launched};
 use crate::spec::{self, Surroundings};
 use gantry_model::container::IpcMode;
-use gantry_runtime::monitor::{LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, Report};
+use gantry_runtime::monitor::{Failure, LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, Report};
 use gantry_runtime::oci;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
@@ -133,15 +133,11 @@ impl Containers {
         spawned.configure(&MonitorConfig { queue, ..monitor }).await?;
         let pid = match spawned.report().await? {
             Report::Created { pid } => pid,
-            Report::Failed { message, exit_code } => {
-                return Err(start_error(explain_init(message, &around), exit_code));
-            }
+            Report::Failed(failure) => return Err(start_error(explain_init(failure, &around))),
             other @ Report::Started { .. } => return Err(unexpected(container, &other)),
         };
         self.order(container, spawned, dir, pid).await.map_err(|error| match error {
-            Error::Start { message, exit_code } => {
-                Error::Start { message: explain_init(message, &around), exit_code }
-            }
+            Error::Start(failure) => Error::Start(explain_init(failure, &around)),
             other => other,
         })
     }
@@ -205,7 +201,7 @@ impl Containers {
         spawned.order_start().await?;
         match spawned.report().await? {
             Report::Started { .. } => Ok(launched),
-            Report::Failed { message, exit_code } => Err(start_error(message, exit_code)),
+            Report::Failed(failure) => Err(start_error(failure)),
             other @ Report::Created { .. } => Err(unexpected(container, &other)),
         }
     }
@@ -297,20 +293,18 @@ fn forget_volatile(work: &Path) -> Result<()> {
 
 /// If the init is mounted but the kernel reports it as missing, its dynamic loader is missing. This adds what
 /// to do about it.
-fn explain_init(message: String, around: &Surroundings) -> String {
-    if around.init.is_some() && message.contains("docker-init") {
-        format!(
-            "{message} (--init needs a statically linked gantry-runtime, or an init named in the configuration)"
-        )
-    } else {
-        message
+fn explain_init(mut failure: Failure, around: &Surroundings) -> Failure {
+    if around.init.is_some() && failure.exit_code == 127 {
+        failure.message +=
+            " (--init needs a statically linked gantry-runtime, or an init named in the configuration)";
     }
+    failure
 }
 
 /// Uses Docker's exit codes for a failed start: 127 not found, 126 not executable, 128 anything else.
-fn start_error(message: String, exit_code: i32) -> Error {
-    let exit_code = if matches!(exit_code, 126 | 127) { exit_code } else { 128 };
-    Error::Start { message, exit_code }
+fn start_error(failure: Failure) -> Error {
+    let exit_code = if matches!(failure.exit_code, 126 | 127) { failure.exit_code } else { 128 };
+    Error::Start(Failure { exit_code, ..failure })
 }
 
 fn unexpected(container: &Container, report: &Report) -> Error {

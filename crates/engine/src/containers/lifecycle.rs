@@ -86,10 +86,7 @@ impl Containers {
 
     /// Handles a failed start: stores the reason in the record, or removes a container with auto-remove.
     async fn start_failed(&self, container: &Arc<Container>, error: &Error) {
-        let exit_code = match error {
-            Error::Start { exit_code, .. } => *exit_code,
-            _ => 128,
-        };
+        let exit_code = error.exit_code().unwrap_or(128);
         let remove = {
             let mut record = container.record();
             record.state.exit_code = exit_code;
@@ -383,10 +380,7 @@ impl Containers {
             Err(error) => error,
         };
         // A failed start counts as a run that failed at once, and the restart policy decides again.
-        let code = match &error {
-            Error::Start { exit_code, .. } => *exit_code,
-            _ => 128,
-        };
+        let code = error.exit_code().unwrap_or(128);
         let pause = {
             let mut restart = container.restart.lock().unwrap_or_else(PoisonError::into_inner);
             let mut record = container.record();

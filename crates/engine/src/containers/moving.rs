@@ -382,9 +382,10 @@ type Filtered = std::result::Result<(), gantry_linux::netlink::Error>;
 
 /// Does something in the network namespace of a container.
 fn inside(record: &Record, act: impl FnOnce() -> Filtered + Send) -> Result<()> {
-    let failed = |why: String| Error::Network(format!("filter the packets of {}: {why}", record.id.short()));
+    let failed =
+        |source| Error::Sandbox { act: format!("filter the packets of {}", record.id.short()), source };
     let done = NetNs::open(&record.sandbox_key).and_then(|netns| netns.run(act));
-    done.map_err(|error| failed(whole(&error)))?.map_err(|error| failed(whole(&error)))
+    done.map_err(|error| failed(error.into()))?.map_err(|error| failed(error.into()))
 }
 
 /// Drops all packets from and to others, before connection tracking sees them. Peers send them again later.

@@ -112,11 +112,11 @@ impl Containers {
         {
             return Ok(membership);
         }
-        let unknown = || Error::NetworkNotFound(format!("network {name} not found"));
+        let unknown = || Error::NoSuchNetwork(name.to_owned());
         let Some(source) = self.sandboxes.source() else { return Err(unknown()) };
         let names = foreign_names(record, &membership.wanted);
         let given = source.attach(reference, &container.id, names, &membership.wanted).await;
-        let Given { network_id, addresses } = given.map_err(Error::Network)?.ok_or_else(unknown)?;
+        let Given { network_id, addresses } = given.map_err(Error::Attachment)?.ok_or_else(unknown)?;
         membership.network_id = network_id;
         if !addresses.is_empty() {
             membership.wanted.addresses = addresses;

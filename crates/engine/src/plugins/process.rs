@@ -11,7 +11,7 @@ use crate::folders::{is_mount_point, make_private, remove_small};
 use crate::run::{self, Launched};
 use crate::{devices, monitor, signal};
 use gantry_plugin::Plugin;
-use gantry_runtime::monitor::{LogConfig, MonitorConfig, MonitorKind, Report};
+use gantry_runtime::monitor::{Failure, LogConfig, MonitorConfig, MonitorKind, Report};
 use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -128,7 +128,7 @@ async fn launch(folder: &Folder, record: &Record) -> Result<Launched> {
     };
     spawned.configure(&config).await?;
     let unwanted = |report| match report {
-        Report::Failed { message, exit_code } => Error::Start { message, exit_code },
+        Report::Failed(failure) => Error::Start(failure),
         other => {
             Error::Monitor { id: config.id.clone(), reason: format!("it reported {other:?} out of turn") }
         }
@@ -204,7 +204,7 @@ async fn await_socket(
             tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
         };
-        return Err(Error::Start { message: why + &last_words(&folder.log()), exit_code: 128 });
+        return Err(Error::Start(Failure::new(why + &last_words(&folder.log()), 128)));
     }
     Ok(())
 }

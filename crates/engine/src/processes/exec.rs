@@ -14,8 +14,9 @@ use crate::{folders, rootfs};
 use gantry_model::container::ContainerStatus;
 use gantry_model::id::ContainerId;
 use gantry_runtime::monitor::frame::Subscription;
-use gantry_runtime::monitor::{MonitorConfig, MonitorKind, Report};
+use gantry_runtime::monitor::{Failure, MonitorConfig, MonitorKind, Report};
 use gantry_runtime::oci::{self, defaults};
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::os::fd::{AsFd, OwnedFd};
@@ -118,7 +119,7 @@ impl Processes {
             let (owner, user) = (Arc::clone(&container), spec.user.clone());
             let found = blocking("looking up a user", move || rootfs::identity_in(&owner, &user, &[])).await;
             found.map_err(|error| match error {
-                Error::Start { message, .. } => parameter(message),
+                Error::Start(failure) => parameter(failure.message),
                 other => other,
             })?;
         }
@@ -179,7 +180,7 @@ impl Processes {
             Ok(()) => {}
             // As with Docker, an attached client gets the reason in the stream, and reads the exit code from
             // the exec.
-            Err(error @ Error::ExecStart { .. }) if ends.is_some() => {
+            Err(error @ Error::ExecStart(_)) if ends.is_some() => {
                 return Ok(Some(last_words(&exec, &error)));
             }
             Err(error) => return Err(error),
@@ -219,10 +220,7 @@ impl Processes {
                 Ok(())
             }
             Err(error) => {
-                let code = match &error {
-                    Error::ExecStart { exit_code, .. } => *exit_code,
-                    _ => 126,
-                };
+                let code = error.exit_code().unwrap_or(126);
                 exec.finish(code);
                 self.ended(container, exec, code);
                 Err(error)
@@ -273,9 +271,8 @@ impl Processes {
         }
         let pid = match report {
             Report::Started { pid } => pid.unwrap_or(0),
-            Report::Failed { message, exit_code } => {
-                let exit_code = dockers_exit_code(&message, exit_code);
-                return Err(Error::ExecStart { message, exit_code });
+            Report::Failed(failure) => {
+                return Err(Error::ExecStart(Failure { exit_code: dockers_exit_code(&failure), ..failure }));
             }
             Report::Created { .. } => {
                 return Err(Error::Monitor { id: exec.id.clone(), reason: "it reported twice".to_owned() });
@@ -514,13 +511,11 @@ fn write_json(path: &Path, document: &impl Serialize) -> Result<()> {
 
 /// Uses Docker's exit codes for a failed start of an exec: 127 if the program or the working folder does not
 /// exist, 126 if one of them may not be executed or entered, and 128 for anything else.
-fn dockers_exit_code(message: &str, exit_code: i32) -> i32 {
-    let message = message.to_lowercase();
-    let says = |words: &str| message.contains(words);
-    match exit_code {
-        126 | 127 => exit_code,
-        _ if says("permission denied") || says("is a directory") => 126,
-        _ if says("no such file or directory") || says("not a directory") => 127,
+fn dockers_exit_code(failure: &Failure) -> i32 {
+    match failure.exit_code {
+        126 | 127 => failure.exit_code,
+        _ if failure.is_any(&[Errno::ACCESS, Errno::ISDIR]) => 126,
+        _ if failure.is_any(&[Errno::NOENT, Errno::NOTDIR]) => 127,
         _ => 128,
     }
 }
@@ -531,10 +526,13 @@ mod tests {
 
     #[test]
     fn what_does_not_exist_is_127_and_what_may_not_be_126() {
-        let missing = "chdir to cwd \"/nodir\": open /nodir beneath /: No such file or directory";
-        assert_eq!(dockers_exit_code(missing, 125), 127);
-        assert_eq!(dockers_exit_code("chdir to cwd \"/root\": Permission denied", 125), 126);
-        assert_eq!(dockers_exit_code("exec: \"x\": permission denied", 126), 126);
-        assert_eq!(dockers_exit_code("join namespaces: Invalid argument", 125), 128);
+        let code = |errno: Errno, exit_code| {
+            let failure = Failure::new("chdir to cwd \"/is a directory\"", exit_code);
+            dockers_exit_code(&Failure { errno: Some(errno.raw_os_error()), ..failure })
+        };
+        assert_eq!(code(Errno::NOENT, 125), 127);
+        assert_eq!(code(Errno::ACCESS, 125), 126);
+        assert_eq!(code(Errno::NOENT, 126), 126);
+        assert_eq!(code(Errno::INVAL, 125), 128);
     }
 }

@@ -10,7 +10,7 @@ use crate::log_driver;
 use crate::request::{Flow, LogLine, LogOptions, StdStream};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use gantry_logging::{Entries, Forwarders, Origin, Report, Selection, Store, Stored};
-use gantry_runtime::monitor::QueueConfig;
+use gantry_runtime::monitor::{Failure, QueueConfig};
 use jiff::Timestamp;
 use std::sync::Arc;
 
@@ -45,9 +45,11 @@ impl Processes {
     /// Prepares the queue of a container that is about to start, if its log goes to a receiver.
     pub(crate) async fn begin_forwarding(&self, container: &Container) -> Result<Option<QueueConfig>> {
         let Some(origin) = origin(container) else { return Ok(None) };
-        let failed = |error: gantry_logging::Error| Error::Start {
-            message: format!("failed to initialize logging driver: {}", gantry_model::error::chain(&error)),
-            exit_code: 128,
+        let failed = |error: gantry_logging::Error| {
+            Error::Start(Failure::new(
+                format!("failed to initialize logging driver: {}", gantry_model::error::chain(&error)),
+                128,
+            ))
         };
         self.forwarders.begin(origin).await.map(Some).map_err(failed)
     }

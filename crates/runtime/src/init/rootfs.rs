@@ -17,7 +17,7 @@ use rustix::fs::{FileType, Mode, OFlags};
 
 use super::{cgroups, copy_up, devices::is_in_user_namespace, host_view};
 use crate::{
-    error::{Act, Error, Result},
+    error::{Act, Error, Failure, Result},
     mount_options::Kind,
     null,
     plan::{Plan, PlannedMount, RootSource, mount_overlay},
@@ -347,10 +347,10 @@ fn pivot_words(words: String) -> String {
 pub(super) fn error_in(words: &str, error: Error) -> Error {
     match error {
         Error::Config { .. } => error,
-        other => Error::Child {
-            message: format!("{words}: {}", gantry_model::error::chain(&other)),
-            exit_code: other.exit_code(),
-        },
+        other => {
+            let failure = Failure::from(&other);
+            Error::Child(Failure { message: format!("{words}: {failure}"), ..failure })
+        }
     }
 }
 

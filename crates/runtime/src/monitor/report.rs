@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::EXIT_FILE;
+use super::{EXIT_FILE, Failure};
 
 /// A line that the monitor writes to its standard output.
 ///
@@ -25,12 +25,7 @@ pub enum Report {
         pid: Option<i32>,
     },
     /// Nothing runs and nothing is left.
-    Failed {
-        /// The whole chain of causes.
-        message: String,
-        /// 127: the program does not exist. 126: it cannot be executed. 125: anything else.
-        exit_code: i32,
-    },
+    Failed(Failure),
 }
 
 /// The line that says that the configuration is there, on the standard input of a monitor that was started before.
@@ -124,6 +119,6 @@ mod tests {
         assert_eq!(Report::Created { pid: 1234 }.to_line(), "{\"created\":{\"pid\":1234}}\n");
         assert_eq!(Report::Started { pid: None }.to_line(), "{\"started\":{}}\n");
         let failed = Report::from_line("{\"failed\":{\"message\":\"m\",\"exit_code\":127}}\n").unwrap();
-        assert_eq!(failed, Report::Failed { message: "m".into(), exit_code: 127 });
+        assert_eq!(failed, Report::Failed(Failure::new("m", 127)));
     }
 }

@@ -21,7 +21,7 @@ use rustix::{
 };
 
 use super::{
-    ATTACH_SOCKET, CONFIG_FILE, EXIT_FILE, ExitStatus, MonitorConfig, Report,
+    ATTACH_SOCKET, CONFIG_FILE, EXIT_FILE, ExitStatus, Failure, MonitorConfig, Report,
     clients::{ClientId, Clients},
     frame::{self, FrameKind, Subscription},
     lease::{Lease, RAN_OUT},
@@ -77,10 +77,7 @@ pub fn run(folder: &Path, start: Start) -> Result<i32> {
     let (subject, streams) = match made {
         Ok(made) => made,
         Err(error) => {
-            report(&Report::Failed {
-                message: gantry_model::error::chain(&error),
-                exit_code: error.exit_code(),
-            });
+            report(&Report::Failed(Failure::from(&error)));
             return Ok(1);
         }
     };
@@ -377,7 +374,7 @@ impl Monitor {
             error: Some(message.clone()),
         };
         self.remember(&status);
-        report(&Report::Failed { message, exit_code: error.exit_code() });
+        report(&Report::Failed(Failure { message, ..Failure::from(error) }));
         self.tell_end(&status);
     }
 
@@ -490,13 +487,9 @@ impl Monitor {
             self.remember(&status);
         }
         if self.phase == Phase::Created {
-            report(&Report::Failed {
-                message: format!(
-                    "the first process ended before its start, with exit code {}",
-                    status.exit_code
-                ),
-                exit_code: 125,
-            });
+            let why =
+                format!("the first process ended before its start, with exit code {}", status.exit_code);
+            report(&Report::Failed(Failure::new(why, 125)));
         }
         self.tell_end(&status);
     }
