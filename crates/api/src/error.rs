@@ -22,6 +22,8 @@ pub enum ErrorKind {
     NotManager,
     /// The cluster has no leader that a majority follows.
     NoLeader,
+    /// The token or session is wrong, has expired or was ended.
+    InvalidToken,
     /// A kind of a newer daemon.
     #[serde(other)]
     Unknown,

@@ -216,6 +216,11 @@ impl Error {
         chain(self.innermost())
     }
 
+    /// Whether the daemon lacks the endpoint. That is dockerd or an older Gantry, which name no kind for it.
+    pub fn is_unknown_endpoint(&self) -> bool {
+        matches!(self, Error::Daemon { status: 404, message, .. } if message.ends_with("page not found"))
+    }
+
     /// What to do next, if there is anything to say.
     pub fn hint(&self) -> Option<String> {
         self.advice().map(|text| name::get().speak(&text))
@@ -233,9 +238,6 @@ impl Error {
                 "is the daemon running? Start it with `systemctl start gantry` or `gantry daemon`, or name another address with -H or GANTRY_HOST".to_owned(),
             ),
             Error::Http { source, .. } if source.is_parse() => Some("does the daemon speak TLS there? Then use --tlsverify".to_owned()),
-            Error::Daemon { status: 401, message, .. } if message.contains("token or session") => {
-                Some("`gantry login --cluster` begins a new session, and `gantry logout --cluster` forgets this one".to_owned())
-            }
             Error::Daemon { kind: Some(kind), .. } => hint(*kind).map(str::to_owned),
             Error::NoUnlockKey => Some("`gantry swarm update --autolock` makes one".to_owned()),
             Error::NoPort { container, .. } => Some(format!("`gantry port {container}` lists its ports")),
@@ -255,6 +257,9 @@ fn hint(kind: ErrorKind) -> Option<&'static str> {
             "start a cluster with `gantry swarm init`, join one with `gantry swarm join`, or ask a manager with -H"
         }
         ErrorKind::NoLeader => "`gantry node ls` on any manager shows which managers are unreachable",
+        ErrorKind::InvalidToken => {
+            "`gantry login --cluster` begins a new session, and `gantry logout --cluster` forgets this one"
+        }
         ErrorKind::NoSuchImage
         | ErrorKind::NotFound
         | ErrorKind::ProgramNotFound

@@ -30,7 +30,7 @@ impl ApiError {
     }
 
     /// Adds the kind for clients.
-    fn of_kind(self, kind: Option<ErrorKind>) -> Self {
+    pub fn of_kind(self, kind: Option<ErrorKind>) -> Self {
         Self { kind, ..self }
     }
 

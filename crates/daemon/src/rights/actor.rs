@@ -36,6 +36,13 @@ pub fn unknown(why: impl std::fmt::Display) -> ApiError {
     ApiError::new(StatusCode::UNAUTHORIZED, format!("authentication required: {why}"))
 }
 
+impl From<Stranger> for ApiError {
+    fn from(stranger: Stranger) -> Self {
+        let is_token = matches!(stranger, Stranger::NoToken | Stranger::Expired(_));
+        unknown(stranger).of_kind(is_token.then_some(gantry_api::error::ErrorKind::InvalidToken))
+    }
+}
+
 impl Actor {
     /// Looks the rights of an identity up, and notes it in the visit.
     pub fn new(daemon: &Daemon, identity: Identity, by: &str, visit: Visit) -> Result<Self, ApiError> {
@@ -43,11 +50,10 @@ impl Actor {
             Err(_) if identity == Identity::Root => Arc::default(),
             policy => policy?,
         };
-        let rights = policy.rights(&identity, daemon.cluster.now()).map_err(|stranger| {
-            if let Stranger::NoUser(user) | Stranger::Disabled(user) = &stranger {
+        let rights = policy.rights(&identity, daemon.cluster.now()).inspect_err(|stranger| {
+            if let Stranger::NoUser(user) | Stranger::Disabled(user) = stranger {
                 visit.is_of(user, by);
             }
-            unknown(stranger)
         })?;
         let has_all = |kind: &Kind| kind.verbs().iter().all(|verb| rights.allow(&Act::on_all(*verb, *kind)));
         let is_unlimited = rights.are_roots() || Kind::ALL.iter().rev().all(has_all);

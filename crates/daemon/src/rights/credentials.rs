@@ -279,7 +279,7 @@ pub async fn bearer(daemon: &Daemon, text: &str) -> Result<(Identity, String), A
     let policy =
         arrival(daemon, |policy| policy.get::<Token>(id).is_some_and(|token| token.hash == hash)).await;
     let Some(token) = policy.as_ref().and_then(|policy| policy.get::<Token>(id)) else {
-        return Err(super::policy(daemon).err().unwrap_or_else(|| unknown(Stranger::NoToken)));
+        return Err(super::policy(daemon).err().unwrap_or_else(|| Stranger::NoToken.into()));
     };
     Ok((Identity::Token(id.to_owned()), format!("{} {id}", if token.session { "session" } else { "token" })))
 }

@@ -117,7 +117,7 @@ pub async fn build(
         answer => answer,
     };
     let answer = match answer {
-        Err(Error::Daemon { status: 404, message, .. }) if message == "page not found" => return Ok(None),
+        Err(error) if error.is_unknown_endpoint() => return Ok(None),
         // The order is wrong, or its Dockerfile.
         Err(Error::Daemon { message, .. }) => return Err(Error::Build(message)),
         answer => answer?,

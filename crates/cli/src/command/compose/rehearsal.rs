@@ -75,7 +75,6 @@ fn locate(error: Error, application: &Application, course: &Course) -> Option<Er
     let service = services.find_map(|(key, spec)| Some(course.locate(key, about("service", &spec.name)?)));
     let mut networks = course.networks.values();
     let network = || networks.find_map(|name| Some(course.locate_network(name, about("network", name)?)));
-    let is_unknown = *status == 404 && message.contains("page not found");
     let located = service.or_else(network);
-    located.or((!is_unknown).then_some(error))
+    located.or((!error.is_unknown_endpoint()).then_some(error))
 }
