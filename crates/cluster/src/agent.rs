@@ -26,13 +26,13 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::executor::Executor;
 use crate::identity::vault::Vault;
 use crate::manager::dispatcher::AttachCall;
-use crate::orders::Orders;
 use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::{Empty, Payload};
 use crate::rpc::leader::LeaderCalls;
 use gantry_model::id::{NetworkId, NodeId, TaskId};
 use gantry_model::node::NodeRole;
 use gantry_model::task::{Goal, Task};
+use gantry_planner::Assignment;
 use reports::Reports;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -76,7 +76,7 @@ pub struct Agent {
 
 struct Shared {
     config: AgentConfig,
-    orders: watch::Sender<Option<Arc<Received>>>,
+    assignment: watch::Sender<Option<Arc<Received>>>,
     applied: watch::Sender<BTreeSet<TaskId>>,
     /// Index of the last assignment that the worker follows, and of the last one whose networks exist here.
     followed: watch::Sender<u64>,
@@ -96,7 +96,7 @@ struct Shared {
 #[derive(Debug, Clone)]
 pub struct Received {
     /// The assignment.
-    pub orders: Orders,
+    pub assignment: Assignment,
     /// Index of the state that it was made from; 0 if it comes from the agent's file.
     pub index: u64,
 }
@@ -123,8 +123,10 @@ impl Agent {
             .await
             .map_err(|e| Error::trouble("read the agent's file", &e))??;
         let shared = Shared {
-            orders: watch::Sender::new(
-                saved.as_ref().map(|saved| Arc::new(Received { orders: saved.orders.clone(), index: 0 })),
+            assignment: watch::Sender::new(
+                saved
+                    .as_ref()
+                    .map(|saved| Arc::new(Received { assignment: saved.assignment.clone(), index: 0 })),
             ),
             applied: watch::Sender::default(),
             followed: watch::Sender::default(),
@@ -165,8 +167,8 @@ impl Agent {
     }
 
     /// The last assignment, also from before a restart.
-    pub fn orders(&self) -> watch::Receiver<Option<Arc<Received>>> {
-        self.shared.orders.subscribe()
+    pub fn assignment(&self) -> watch::Receiver<Option<Arc<Received>>> {
+        self.shared.assignment.subscribe()
     }
 
     /// Managers that this node knows.
@@ -176,10 +178,12 @@ impl Agent {
 
     /// The attachments of this node's containers to cluster networks, without those that are being removed.
     pub fn attachments(&self) -> Vec<Attachment> {
-        let received = self.shared.orders.borrow().clone();
-        let Some(orders) = received.as_ref().map(|received| &received.orders) else { return Vec::new() };
-        let networks = orders.overlay().map_or(&[][..], |overlay| &overlay.networks);
-        let held = orders.assignment.tasks.iter().filter(|task| Goal::of(task.desired_state) < Goal::Stop);
+        let received = self.shared.assignment.borrow().clone();
+        let Some(assignment) = received.as_ref().map(|received| &received.assignment) else {
+            return Vec::new();
+        };
+        let networks = assignment.overlay.as_ref().map_or(&[][..], |overlay| &overlay.networks);
+        let held = assignment.tasks.iter().filter(|task| Goal::of(task.desired_state) < Goal::Stop);
         let place = |task: &gantry_model::shared::Shared<Task>| {
             let spec = task.spec.network_attachment_spec.clone()?;
             let id = &task.networks_attachments.first()?.network_id;
@@ -226,7 +230,7 @@ impl Agent {
         if !here {
             self.detach(task.id.clone()).await.ok();
             return Err(Error::unavailable(format!(
-                "network {} was not made on this node in time: no orders of the leader arrived",
+                "network {} was not made on this node in time: no assignment of the leader arrived",
                 network.spec.name
             )));
         }

@@ -4,8 +4,21 @@
 //! Public interface, for `daemon`:
 //! - [`Executor`] and [`TaskController`]: what the node implements. The agent here drives each task's life cycle.
 //! - [`Cluster`]: `open`, `init`, `join`, `leave`, `info`, reads, writes, logs, attachments, `shutdown`.
+//!
+//! | task | runs on | what wakes it |
+//! |---|---|---|
+//! | `node::supervisor` | every node | time, and a new role: it starts and ends the manager, and renews certificates |
+//! | `agent::session` | every node | the leader's messages, and the time for a heartbeat |
+//! | `agent::worker` | every node | a new assignment |
+//! | `agent::runner`, one for each task | every node | a new desired state, and the container's end |
+//! | `raft` or `etcd`, on `store::threads` | managers | proposals, and the other managers or etcd |
+//! | `manager::events` | managers | each applied batch |
+//! | `manager::reports` | the leader | the agents' reports |
+//! | `manager::dispatcher`, one for each node | the leader | `leader::news`, if a batch concerns the node |
+//! | the loops of `leader` | the leader | applied batches, or time |
 
 pub(crate) mod agent;
+pub(crate) mod assignment;
 pub(crate) mod clocks;
 pub mod cluster;
 pub mod config;
@@ -19,7 +32,6 @@ pub(crate) mod leader;
 pub(crate) mod manager;
 pub mod needs;
 pub(crate) mod node;
-pub(crate) mod orders;
 pub(crate) mod raft;
 pub(crate) mod rpc;
 pub(crate) mod store;

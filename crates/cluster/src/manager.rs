@@ -22,13 +22,13 @@ mod reports;
 pub mod standing;
 pub mod tunnels;
 
+use crate::assignment::Assignments;
 use crate::config::{RemoteManager, Timing};
 use crate::control::request::{Outcome, Reply, Request};
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::Executor;
 use crate::identity::tls::Credentials;
 use crate::leader;
-use crate::orders::Desk;
 use crate::proto;
 use crate::proto::control_client::ControlClient;
 use crate::rpc::dial::{Callee, Dialer, LARGEST_MESSAGE};
@@ -67,7 +67,7 @@ pub struct Manager {
     /// Sessions of agents. They are used while this node leads.
     pub hub: Arc<Hub>,
     /// Makes the assignments of all nodes.
-    pub desk: Arc<Desk>,
+    pub assignments: Arc<Assignments>,
     /// Timeouts and intervals.
     pub timing: Timing,
     /// The node on which it runs.
@@ -116,7 +116,7 @@ impl Manager {
             shelf: config.shelf,
             dialer: config.dialer,
             hub: Arc::new(Hub::default()),
-            desk: Arc::default(),
+            assignments: Arc::default(),
             timing: config.timing,
             executor: Arc::clone(&config.executor),
             invitations: Arc::default(),

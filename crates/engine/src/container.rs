@@ -7,7 +7,7 @@
 pub(crate) mod state;
 
 use crate::error::{Error, Result};
-use crate::monitor::Plug;
+use crate::monitor::Client;
 use crate::record::Record;
 use crate::request::{Exit, WaitCondition};
 use crate::run::Run;
@@ -53,7 +53,7 @@ pub(crate) struct Container {
     run: Mutex<Option<Run>>,
     pub life: watch::Sender<Life>,
     /// Clients that attached before the start.
-    pub pending: Mutex<Vec<Plug>>,
+    pub pending: Mutex<Vec<Client>>,
     pub restart: Mutex<Restart>,
     pub execs: Mutex<BTreeSet<String>>,
     /// Set while the user restarts the container, so that its end does not remove it.

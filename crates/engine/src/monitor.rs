@@ -182,13 +182,13 @@ async fn read_frame(
 
 /// The engine's side of a client's attachment. It is joined to a monitor's socket, now or when the container
 /// starts.
-pub(crate) struct Plug {
+pub(crate) struct Client {
     wanted: Subscription,
     output: mpsc::Sender<Result<Frame>>,
     input: Option<Input>,
 }
 
-/// How a plug is joined to a process.
+/// How a client is joined to a process.
 pub(crate) struct Joining {
     /// Called after the detach keys were pressed.
     pub detached: Box<dyn FnOnce() + Send>,
@@ -207,7 +207,7 @@ struct Input {
 }
 
 /// The options of an attachment.
-pub(crate) struct PlugOptions {
+pub(crate) struct ClientOptions {
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,
@@ -222,9 +222,9 @@ pub(crate) struct Ends {
     pub output: Flow<Frame>,
 }
 
-impl Plug {
+impl Client {
     /// Creates both sides. A limited amount of output is buffered while the client does not read.
-    pub fn new(options: PlugOptions) -> (Plug, Ends) {
+    pub fn new(options: ClientOptions) -> (Client, Ends) {
         let (output, frames) = mpsc::channel(KEPT_FOR_CLIENT);
         let (input, source) = if options.stdin {
             let (near, far) = tokio::io::duplex(INPUT_BUFFER);
@@ -241,10 +241,10 @@ impl Plug {
             wanted = wanted.with(Subscription::STDERR);
         }
         let ends = Ends { input, output: Box::pin(ReceiverStream::new(frames)) };
-        (Plug { wanted, output, input: source }, ends)
+        (Client { wanted, output, input: source }, ends)
     }
 
-    /// Joins the plug to a monitor. The tasks end with the process or the client, or after the detach keys.
+    /// Joins the client to a monitor. The tasks end with the process or the client, or after the detach keys.
     pub async fn join(self, dir: &Path, joining: Joining) -> std::io::Result<()> {
         let Joining { detached, recorded, own } = joining;
         let wanted = if own { self.wanted.with(Subscription::PATIENT) } else { self.wanted };

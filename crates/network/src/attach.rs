@@ -9,7 +9,7 @@ use crate::drivers::Wiring;
 use crate::endpoint::{Planned, PortChange, by_precedence, check_published, dns_names, give_back, release};
 use crate::error::{NetworkError, Result, kernel};
 use crate::firewall;
-use crate::host::{self, InterfaceSetup, Plug};
+use crate::host::{self, InterfaceSetup, VethPair};
 use crate::local::find;
 use crate::networks::{Inner, Networks, addresses_of, port_rules};
 use crate::options;
@@ -165,7 +165,7 @@ impl Networks {
 
     /// Marks the sandbox as complete. From now on, changes of rules and names apply to it too.
     fn begin_names(&self, id: &str, sockets: Option<SandboxSockets>) {
-        self.gates.pass(id, || {
+        self.locks.hold(id, || {
             let record = {
                 let mut inner = self.lock();
                 inner.building.remove(id);
@@ -185,7 +185,7 @@ impl Networks {
 
     /// The same. If the resolver needs sockets, it gets inherited ones rather than new ones.
     pub(crate) fn tell_names_with(&self, id: &str, inherited: &mut Inherited) -> Result<()> {
-        self.gates.pass(id, || {
+        self.locks.hold(id, || {
             let record = {
                 let inner = self.lock();
                 inner.sandboxes.get(id).filter(|_| !inner.building.contains(id)).cloned()
@@ -237,9 +237,16 @@ impl Networks {
                     None => self.host.link(bridge)?.map_or(1500, |link| link.mtu),
                 };
                 let (link, interface) = (plan.record.link.as_str(), endpoint.interface.as_str());
-                let plug =
-                    Plug { link, interface, mac: parsed, mtu, bridge, addresses: &addresses, port: *port };
-                self.host.plug(netns, plug)?;
+                let pair = VethPair {
+                    link,
+                    interface,
+                    mac: parsed,
+                    mtu,
+                    bridge,
+                    addresses: &addresses,
+                    port: *port,
+                };
+                self.host.plug(netns, pair)?;
                 None
             }
             Wiring::Sublink { parent, kind, mtu } => {
@@ -485,8 +492,8 @@ impl Networks {
             inner.sandboxes.remove(id)
         };
         let Some(record) = record else { return Ok(()) };
-        // The gate waits for threads that are still writing names or rules of this sandbox.
-        self.gates.pass(id, || {
+        // The lock waits for threads that are still writing names or rules of this sandbox.
+        self.locks.hold(id, || {
             self.dns.remove(id);
             self.overlay.forget_sandbox(id);
         });

@@ -31,7 +31,7 @@ pub struct Host {
 
 /// A veth pair between a container and a bridge.
 #[derive(Debug, Clone, Copy)]
-pub struct Plug<'a> {
+pub struct VethPair<'a> {
     /// Name of the node's end.
     pub link: &'a str,
     /// Name of the container's end.
@@ -434,37 +434,37 @@ impl Host {
     }
 
     /// Creates a veth pair with one end on a bridge and the other in a sandbox.
-    pub fn plug(&self, sandbox: &NetNs, plug: Plug<'_>) -> Result<()> {
-        let Some(bridge) = self.link(plug.bridge)? else {
-            return Err(NetworkError::NoBridge(plug.bridge.to_owned()));
+    pub fn plug(&self, sandbox: &NetNs, pair: VethPair<'_>) -> Result<()> {
+        let Some(bridge) = self.link(pair.bridge)? else {
+            return Err(NetworkError::NoBridge(pair.bridge.to_owned()));
         };
-        self.route(plug.link, |socket| {
+        self.route(pair.link, |socket| {
             let peer = Peer {
-                name: plug.interface,
+                name: pair.interface,
                 netns: Some(sandbox.as_fd()),
-                mac: Some(plug.mac),
-                mtu: Some(plug.mtu),
+                mac: Some(pair.mac),
+                mtu: Some(pair.mtu),
             };
             let veth = NewLink {
-                mtu: Some(plug.mtu),
+                mtu: Some(pair.mtu),
                 master: Some(bridge.index),
                 up: true,
-                ..NewLink::new(plug.link, Kind::Veth(peer))
+                ..NewLink::new(pair.link, Kind::Veth(peer))
             };
             socket.request(veth.message())?;
-            if plug.port != Port::default()
-                && let Some(link) = socket.link(plug.link)?
+            if pair.port != Port::default()
+                && let Some(link) = socket.link(pair.link)?
             {
-                socket.request(configure_port(link.index, plug.port))?;
+                socket.request(configure_port(link.index, pair.port))?;
             }
             // Someone may have asked for one of these addresses before the container had it. Then the kernel goes on
             // looking for it, and after three seconds fails all connections that came meanwhile.
             let known =
-                |a: &Subnet| Neighbour { link: bridge.index, ip: a.address(), mac: plug.mac }.introduce();
-            first(socket.batch(plug.addresses.iter().map(known).collect())?)
+                |a: &Subnet| Neighbour { link: bridge.index, ip: a.address(), mac: pair.mac }.introduce();
+            first(socket.batch(pair.addresses.iter().map(known).collect())?)
         })?;
         // A port passes IPv6 on without having it. With it, each port has routes, and the kernel walks through all of them when one goes.
-        self.run(|| forbid_ipv6(plug.link))?
+        self.run(|| forbid_ipv6(pair.link))?
     }
 
     /// Creates a link on top of a parent, inside a sandbox.

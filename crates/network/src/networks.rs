@@ -9,9 +9,9 @@ use crate::dns::Dns;
 use crate::drivers::{self, LinkDefaults, LocalNetwork};
 use crate::error::{NetworkError, Result};
 use crate::firewall::{self, BridgeRules, NodeRules, PortRule};
-use crate::gate::Gates;
 use crate::host::Host;
 use crate::ipam::Addresses;
+use crate::locks::SandboxLocks;
 use crate::overlay::Overlay;
 use crate::ports::Ports;
 use crate::shaping::Shaping;
@@ -39,7 +39,7 @@ pub struct Networks {
     /// that an older state never overwrites a newer one.
     table: Mutex<Option<NodeRules>>,
     /// The same for the rules and names of each sandbox.
-    pub(crate) gates: Gates,
+    pub(crate) locks: SandboxLocks,
     /// Held while a local network and its links are created or removed.
     pub(crate) definitions: Mutex<()>,
 }
@@ -112,7 +112,7 @@ impl Networks {
             host,
             inner: Mutex::default(),
             table: Mutex::default(),
-            gates: Gates::default(),
+            locks: SandboxLocks::default(),
             definitions: Mutex::default(),
         });
         networks.recover()?;

@@ -14,7 +14,7 @@ use crate::allocator::is_of_node;
 use crate::state::State;
 use crate::table::Keyed;
 use gantry_model::front::{CERTIFICATE_LABEL, CHALLENGE_LABEL, FrontService};
-use gantry_model::id::{ConfigId, NodeId, SecretId};
+use gantry_model::id::{ConfigId, NodeId, SecretId, TaskId};
 use gantry_model::network::Network;
 use gantry_model::overlay::{IngressState, OverlayNetwork, OverlayState};
 use gantry_model::secret::{Config, Secret};
@@ -48,6 +48,13 @@ pub struct Assignment {
     /// Who may do what.
     #[serde(skip_serializing_if = "Rights::is_empty")]
     pub rights: Rights,
+}
+
+impl Assignment {
+    /// All tasks of which the node may have a container.
+    pub fn task_ids(&self) -> impl Iterator<Item = TaskId> + '_ {
+        self.tasks.iter().map(|task| task.id.clone())
+    }
 }
 
 /// The assignment of a node, made from a state alone.

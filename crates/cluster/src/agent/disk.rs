@@ -7,13 +7,14 @@
 //! ignored.
 
 use super::{Agent, Received};
+use crate::assignment::AssignmentChange;
 use crate::error::{Error, Result};
 use crate::format;
 use crate::identity::files;
 use crate::identity::vault::Vault;
-use crate::orders::{Orders, OrdersChange};
 use gantry_model::id::TaskId;
 use gantry_model::task::TaskStatus;
+use gantry_planner::Assignment;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -23,8 +24,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The names under which the vault seals the file and its records.
-const ORDERS: &str = "this node's orders";
+/// The names under which the vault seals the file and its records. They are part of the format.
+const ASSIGNMENT: &str = "this node's orders";
 const RECORD: &str = "a change of this node's orders";
 /// Version of the format, for the log's records too.
 const FORMAT: u32 = 1;
@@ -35,11 +36,12 @@ const SHORT: usize = 64 << 10;
 
 /// The content of `agent.json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Saved<O = Orders> {
+pub struct Saved<A = Assignment> {
     /// Version of the format.
     pub format: u32,
     /// The last assignment.
-    pub orders: O,
+    #[serde(rename = "orders")]
+    pub assignment: A,
     /// The last observed status of each task.
     pub statuses: BTreeMap<TaskId, TaskStatus>,
     /// Name of the log whose records belong to this file.
@@ -51,7 +53,8 @@ pub struct Saved<O = Orders> {
 #[derive(Serialize, Deserialize)]
 struct Record {
     log: String,
-    orders: OrdersChange,
+    #[serde(rename = "orders")]
+    assignment: AssignmentChange,
     /// `None` means that the task's status is forgotten.
     statuses: BTreeMap<TaskId, Option<TaskStatus>>,
 }
@@ -74,14 +77,14 @@ pub fn load(folder: &Path, vault: &Vault) -> Result<Option<Saved>> {
     let path = folder.join("agent.json");
     let act = || format!("read {}", path.display());
     let Some(bytes) = read(&path).map_err(|e| Error::trouble(act(), &e))? else { return Ok(None) };
-    let bytes = vault.unseal(ORDERS, bytes).map_err(|e| Error::trouble(act(), &e))?;
+    let bytes = vault.unseal(ASSIGNMENT, bytes).map_err(|e| Error::trouble(act(), &e))?;
     let mut saved: Saved = format::read(&bytes, FORMAT).map_err(|e| Error::trouble(act(), &e))?;
     let log = log_path(folder);
     let records = read(&log).map_err(|e| Error::trouble(format!("read {}", log.display()), &e))?;
     let mut rest = records.as_deref().unwrap_or_default();
     // The last record may be incomplete. Then its write was never confirmed to anyone.
     while let Some(record) = next_record(&mut rest, vault).filter(|record| record.log == saved.log) {
-        record.orders.apply(&mut saved.orders);
+        record.assignment.apply(&mut saved.assignment);
         for (task, status) in record.statuses {
             match status {
                 Some(status) => drop(saved.statuses.insert(task, status)),
@@ -117,7 +120,7 @@ fn next_record(rest: &mut &[u8], vault: &Vault) -> Option<Record> {
 pub async fn save(agent: &Agent) -> Result<()> {
     let shared = &agent.shared;
     let mut disk = Arc::clone(&shared.disk).lock_owned().await;
-    let Some(received) = shared.orders.borrow().clone() else { return Ok(()) };
+    let Some(received) = shared.assignment.borrow().clone() else { return Ok(()) };
     let statuses = shared.reports.all();
     let (folder, vault) = (shared.config.folder.clone(), shared.config.vault.clone());
     let written = tokio::task::spawn_blocking(move || disk.write(&folder, &vault, received, statuses));
@@ -151,8 +154,8 @@ impl Written {
     ) -> io::Result<Self> {
         let random = crate::identity::random::<17>().map_err(io::Error::other)?;
         let log = TaskId::from_random(random).to_string();
-        let saved = Saved { format: FORMAT, orders: &received.orders, statuses, log };
-        let bytes = vault.seal(ORDERS, &serde_json::to_vec(&saved)?).map_err(io::Error::other)?;
+        let saved = Saved { format: FORMAT, assignment: &received.assignment, statuses, log };
+        let bytes = vault.seal(ASSIGNMENT, &serde_json::to_vec(&saved)?).map_err(io::Error::other)?;
         files::make_folder(folder).map_err(io::Error::other)?;
         files::replace(&folder.join("agent.json"), &bytes).map_err(io::Error::other)?;
         let Saved { statuses, log, .. } = saved;
@@ -167,13 +170,13 @@ impl Written {
         received: Arc<Received>,
         statuses: BTreeMap<TaskId, TaskStatus>,
     ) -> io::Result<Self> {
-        let orders = OrdersChange::between(&self.received.orders, &received.orders);
+        let assignment = AssignmentChange::between(&self.received.assignment, &received.assignment);
         let differing = statuses.iter().filter(|(task, status)| self.statuses.get(*task) != Some(status));
         let gone = self.statuses.keys().filter(|task| !statuses.contains_key(*task));
         let changed = differing.map(|(task, status)| (task.clone(), Some(status.clone())));
         let changed: BTreeMap<_, _> = changed.chain(gone.map(|task| (task.clone(), None))).collect();
-        if !orders.is_empty() || !changed.is_empty() {
-            let record = Record { log: self.log.clone(), orders, statuses: changed };
+        if !assignment.is_empty() || !changed.is_empty() {
+            let record = Record { log: self.log.clone(), assignment, statuses: changed };
             let sealed = vault.seal(RECORD, &serde_json::to_vec(&record)?).map_err(io::Error::other)?;
             let length = u32::try_from(sealed.len()).map_err(io::Error::other)?;
             self.file.write_all(&[&length.to_le_bytes()[..], &sealed].concat())?;
@@ -207,15 +210,15 @@ mod tests {
     use gantry_model::task::{Task, TaskState};
 
     fn received(tasks: u32) -> Arc<Received> {
-        let mut orders = Orders::default();
+        let mut assignment = Assignment::default();
         let task = |n| Task { id: TaskId::parse(&format!("t{n:05}")).expect("an id"), ..Task::default() };
-        orders.assignment.tasks = (0..tasks).map(|n| task(n).into()).collect();
-        Arc::new(Received { orders, index: 1 })
+        assignment.tasks = (0..tasks).map(|n| task(n).into()).collect();
+        Arc::new(Received { assignment, index: 1 })
     }
 
     fn statuses(tasks: u32, state: TaskState) -> BTreeMap<TaskId, TaskStatus> {
         let status = TaskStatus { state, ..TaskStatus::default() };
-        received(tasks).orders.tasks().map(|task| (task, status.clone())).collect()
+        received(tasks).assignment.task_ids().map(|task| (task, status.clone())).collect()
     }
 
     #[test]
@@ -234,14 +237,14 @@ mod tests {
         save(999, TaskState::Running);
         let read = load(folder.path(), &vault).expect("read").expect("something");
         assert_eq!(
-            (read.orders, read.statuses),
-            (received(999).orders.clone(), statuses(999, TaskState::Running))
+            (read.assignment, read.statuses),
+            (received(999).assignment.clone(), statuses(999, TaskState::Running))
         );
         // A process that dies during a write leaves an incomplete record.
         let log = std::fs::read(log_path(folder.path())).expect("the log");
         std::fs::write(log_path(folder.path()), &log[..log.len() - 5]).expect("cut");
         let read = load(folder.path(), &vault).expect("read").expect("something");
-        assert_eq!(read.orders, received(1001).orders);
+        assert_eq!(read.assignment, received(1001).assignment);
         // The log does not grow for ever, and old records do not count after a new complete file.
         for round in 0..20 {
             let state = if round % 2 == 0 { TaskState::Starting } else { TaskState::Running };

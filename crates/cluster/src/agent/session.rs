@@ -3,18 +3,19 @@
 
 use super::pulse::Pulse;
 use super::{Agent, Link, Received, lease, logs, tunnel};
+use crate::assignment::AssignmentChange;
 use crate::config::RemoteManager;
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::next_waiting;
 use crate::identity::ca;
 use crate::manager::logs::LogOrder;
-use crate::orders::{Orders, OrdersChange};
 use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::{HeartbeatRequest, SessionMessage, SessionRequest, StatusRequest};
 use crate::rpc::dial::LARGEST_MESSAGE;
 use crate::rpc::status::error_of;
 use gantry_model::id::NodeId;
 use gantry_model::node::{NodeDescription, NodeRole};
+use gantry_planner::Assignment;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -110,7 +111,7 @@ async fn session(agent: &Agent) -> Result<()> {
         .map_err(|_| Error::unavailable("no manager answers"))??;
     let first = tokio::time::timeout(OPENING, stream.message())
         .await
-        .map_err(|_| Error::unavailable("the leader sends no orders"))?
+        .map_err(|_| Error::unavailable("the leader sends no assignment"))?
         .map_err(|s| error_of(&s).0)?
         .ok_or_else(|| Error::unavailable("the leader ended the session"))?;
     let (session, opened_at) = (first.session_id.clone(), first.index);
@@ -162,14 +163,14 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
     if let Ok(role) = message.role.parse::<NodeRole>() {
         agent.shared.role.send_replace(Some(role));
     }
-    match orders(agent, &message) {
-        Ok(Some(orders)) => {
-            let received = Received { orders, index: message.index };
-            agent.shared.orders.send_replace(Some(Arc::new(received)));
+    match assignment(agent, &message) {
+        Ok(Some(assignment)) => {
+            let received = Received { assignment, index: message.index };
+            agent.shared.assignment.send_replace(Some(Arc::new(received)));
         }
         Ok(None) => {}
         Err(error) => {
-            tracing::error!(%error, "the leader's orders cannot be read; going on with the old ones")
+            tracing::error!(%error, "the leader's assignment cannot be read; going on with the old one")
         }
     }
     if message.settled > 0 {
@@ -187,17 +188,18 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
 }
 
 /// The assignment in a message, if there is one.
-fn orders(agent: &Agent, message: &SessionMessage) -> serde_json::Result<Option<Orders>> {
+fn assignment(agent: &Agent, message: &SessionMessage) -> serde_json::Result<Option<Assignment>> {
     if !message.assignment.is_empty() {
         return serde_json::from_slice(&message.assignment).map(Some);
     }
     if message.changes.is_empty() {
         return Ok(None);
     }
-    let change: OrdersChange = serde_json::from_slice(&message.changes)?;
-    let mut orders = agent.shared.orders.borrow().as_ref().map(|old| old.orders.clone()).unwrap_or_default();
-    change.apply(&mut orders);
-    Ok(Some(orders))
+    let change: AssignmentChange = serde_json::from_slice(&message.changes)?;
+    let mut assignment =
+        agent.shared.assignment.borrow().as_ref().map(|old| old.assignment.clone()).unwrap_or_default();
+    change.apply(&mut assignment);
+    Ok(Some(assignment))
 }
 
 async fn beat(
@@ -259,8 +261,8 @@ async fn beat(
 }
 
 fn has_singletons(agent: &Agent) -> bool {
-    let orders = agent.shared.orders.borrow();
-    orders.iter().flat_map(|received| &received.orders.assignment.tasks).any(|task| task.spec.singleton)
+    let assignment = agent.shared.assignment.borrow();
+    assignment.iter().flat_map(|received| &received.assignment.tasks).any(|task| task.spec.singleton)
 }
 
 /// Waits until the lease has to be extended.
@@ -312,10 +314,10 @@ mod tests {
 
     /// A busy leader sends assignments more often than the agent sends heartbeats.
     #[tokio::test]
-    async fn orders_do_not_put_heartbeats_off() {
+    async fn assignments_do_not_put_heartbeats_off() {
         let period = Duration::from_millis(50);
         let (sender, mut receiver) = watch::channel(period);
-        let orders = async {
+        let assignment = async {
             loop {
                 sender.send_replace(period);
                 tokio::time::sleep(period / 10).await;
@@ -324,7 +326,7 @@ mod tests {
         let beaten = tokio::time::timeout(period * 20, due(Instant::now(), &mut receiver));
         tokio::select! {
             beaten = beaten => assert_eq!(beaten, Ok(Some(period))),
-            () = orders => {}
+            () = assignment => {}
         }
         drop(sender);
         assert_eq!(due(Instant::now() + period, &mut receiver).await, None, "the session is over");

@@ -21,11 +21,11 @@ struct Worker {
 
 /// Follows the assignment until the agent stops.
 pub async fn run(agent: Agent) {
-    let mut orders = agent.shared.orders.subscribe();
+    let mut assignment = agent.shared.assignment.subscribe();
     let hostname = agent.shared.config.executor.describe().await.hostname;
     let mut worker = Worker { agent: agent.clone(), hostname, runners: BTreeMap::new(), before: None };
-    let first = orders.borrow_and_update().clone();
-    let known: Vec<TaskId> = first.iter().flat_map(|received| received.orders.tasks()).collect();
+    let first = assignment.borrow_and_update().clone();
+    let known: Vec<TaskId> = first.iter().flat_map(|received| received.assignment.task_ids()).collect();
     agent.shared.config.executor.retain(&known).await;
     let mut next = first;
     loop {
@@ -33,10 +33,10 @@ pub async fn run(agent: Agent) {
             worker.follow(&received).await;
         }
         tokio::select! {
-            changed = orders.changed() => if changed.is_err() { break },
+            changed = assignment.changed() => if changed.is_err() { break },
             () = agent.shared.stop.cancelled() => break,
         }
-        next = orders.borrow_and_update().clone();
+        next = assignment.borrow_and_update().clone();
     }
     // The containers keep running. Only their runners end.
     for runner in worker.runners.values() {
@@ -65,27 +65,27 @@ pub async fn clear(config: &AgentConfig) {
 impl Worker {
     /// Applies one assignment.
     async fn follow(&mut self, received: &Arc<Received>) {
-        let orders = &received.orders;
+        let assignment = &received.assignment;
         // The assignment is written to disk first, because a running task must be known after a crash.
         if let Err(error) = disk::save(&self.agent).await {
-            tracing::error!(%error, "this node would start with old orders");
+            tracing::error!(%error, "this node would start with an old assignment");
         }
-        let before = self.before.as_ref().and_then(|before| before.orders.overlay());
-        if let Some(overlay) = orders.overlay().filter(|overlay| before != Some(overlay)) {
+        let before = self.before.as_ref().and_then(|before| before.assignment.overlay.as_ref());
+        if let Some(overlay) = assignment.overlay.as_ref().filter(|overlay| before != Some(overlay)) {
             self.agent.shared.config.executor.learn_overlay(overlay.clone()).await;
         }
-        let networks = &orders.assignment.networks;
-        if self.before.as_ref().is_none_or(|before| before.orders.assignment.networks != *networks) {
+        let networks = &assignment.networks;
+        if self.before.as_ref().is_none_or(|before| before.assignment.networks != *networks) {
             self.agent.shared.config.executor.learn_networks(networks).await;
         }
-        let front = FrontDoor::of(&orders.assignment);
-        if self.before.as_ref().is_none_or(|before| FrontDoor::of(&before.orders.assignment) != front) {
+        let front = FrontDoor::of(assignment);
+        if self.before.as_ref().is_none_or(|before| FrontDoor::of(&before.assignment) != front) {
             self.agent.shared.config.executor.learn_front(front).await;
         }
         self.before = Some(Arc::clone(received));
-        let listed: BTreeSet<TaskId> = orders.tasks().collect();
+        let listed: BTreeSet<TaskId> = assignment.task_ids().collect();
         self.remove(&listed);
-        for task in &orders.assignment.tasks {
+        for task in &assignment.tasks {
             self.task(task, received);
         }
         self.agent.shared.followed.send_replace(received.index);
@@ -120,7 +120,7 @@ impl Worker {
             |id: &SecretId| container.is_some_and(|c| c.secrets.iter().any(|used| used.secret_id == *id));
         let uses_config =
             |id: &ConfigId| container.is_some_and(|c| c.configs.iter().any(|used| used.config_id == *id));
-        let assignment = &received.orders.assignment;
+        let assignment = &received.assignment;
         let secrets = assignment.secrets.iter().filter(|secret| uses_secret(&secret.id));
         let configs = assignment.configs.iter().filter(|config| uses_config(&config.id));
         let context = TaskContext {

@@ -44,7 +44,7 @@ impl Cluster {
     pub fn policy(&self) -> Option<Arc<Policy>> {
         let node = self.inside().ok()?;
         let assigned =
-            node.agent().orders().borrow().as_ref().map(|received| received.orders.assignment.rights.clone());
+            node.agent().assignment().borrow().as_ref().map(|received| received.assignment.rights.clone());
         // A manager that starts reads its log from an old snapshot on. Tokens that were revoked since must not work again.
         let known = assigned.as_ref().map_or(0, |rights| rights.index);
         let state = node.manager().map(|manager| manager.store.read());
@@ -65,14 +65,14 @@ impl Cluster {
     pub async fn next_policy(&self, known: Option<&Arc<Policy>>) -> Option<Arc<Policy>> {
         loop {
             let node = self.inside().ok();
-            let mut orders = node.as_ref().map(|node| node.agent().orders());
+            let mut assignment = node.as_ref().map(|node| node.agent().assignment());
             let mut applied = node.and_then(|node| node.manager()).map(|manager| manager.store.watch());
             let policy = self.policy();
             if policy.as_ref().map(Arc::as_ptr) != known.map(Arc::as_ptr) {
                 return policy;
             }
             tokio::select! {
-                Some(()) = async { orders.as_mut()?.changed().await.ok() } => {}
+                Some(()) = async { assignment.as_mut()?.changed().await.ok() } => {}
                 Some(()) = async { applied.as_mut()?.changed().await.ok() } => {}
                 () = tokio::time::sleep(LOOK) => {}
             }

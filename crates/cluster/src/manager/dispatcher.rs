@@ -2,11 +2,11 @@
 //! only on the leader.
 
 use super::Manager;
+use crate::assignment::{AssignmentChange, stops_serving};
 use crate::config::LEASE;
 use crate::control::request::{AttachRequest, Request as Write};
 use crate::error::Error;
 use crate::identity::Subject;
-use crate::orders::{Orders, OrdersChange, stops_serving};
 use crate::proto::dispatcher_server::Dispatcher;
 use crate::proto::{
     Empty, HeartbeatReply, HeartbeatRequest, LogPart, Manager as KnownManager, Payload, SessionMessage,
@@ -19,7 +19,7 @@ use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
 use gantry_model::node::{Node, NodeDescription, NodeState, PathTrouble};
 use gantry_model::task::TaskStatus;
-use gantry_planner::{Change, Concerned, Object, Revision};
+use gantry_planner::{Assignment, Change, Concerned, Object, Revision};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -75,9 +75,9 @@ impl Manager {
         self.timing.agent_heartbeat.unwrap_or(by_spec)
     }
 
-    /// Brings the desk to the present state, and wakes the sessions that this concerns, or all of them.
+    /// Brings the assignments to the present state, and wakes the sessions that this concerns, or all of them.
     pub fn announce(&self, is_for_all: bool) {
-        self.desk.advance(&self.store.read(), |index, concerned| {
+        self.assignments.advance(&self.store.read(), |index, concerned| {
             self.hub.announce(index, if is_for_all { Concerned::All } else { concerned });
         });
     }
@@ -181,7 +181,7 @@ impl Manager {
 #[derive(Default)]
 struct Told {
     revision: Option<Revision>,
-    orders: Option<Orders>,
+    assignment: Option<Assignment>,
     managers: Vec<KnownManager>,
     role: String,
     /// Indexes of the messages that told a serving task to stop, as long as the node does not know that all
@@ -191,8 +191,13 @@ struct Told {
 
 impl Told {
     /// Adds the changes of a node's assignment to a message. Returns whether there are any.
-    fn take_orders(&mut self, message: &mut SessionMessage, new: Orders, takes_changes: bool) -> bool {
-        let change = self.orders.as_ref().map(|old| OrdersChange::between(old, &new));
+    fn take_assignment(
+        &mut self,
+        message: &mut SessionMessage,
+        new: Assignment,
+        takes_changes: bool,
+    ) -> bool {
+        let change = self.assignment.as_ref().map(|old| AssignmentChange::between(old, &new));
         let news = change.as_ref().is_none_or(|change| !change.is_empty());
         match change {
             Some(change) if news && takes_changes => message.changes = json_of(&change),
@@ -201,10 +206,10 @@ impl Told {
         }
         // Later messages count too. A node that gets two messages in a row follows the second, and waits for
         // its index.
-        if news && new.assignment.tasks.iter().any(|task| stops_serving(task)) {
+        if news && new.tasks.iter().any(|task| stops_serving(task)) {
             self.stops.push(message.index);
         }
-        self.orders = Some(new);
+        self.assignment = Some(new);
         news
     }
 
@@ -237,7 +242,7 @@ impl Told {
 /// This cannot fail, because the same objects were already written to the log as JSON.
 fn json_of(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_else(|error| {
-        tracing::error!(%error, "orders cannot be written");
+        tracing::error!(%error, "assignment cannot be written");
         Vec::new()
     })
 }
@@ -294,7 +299,7 @@ impl Follower {
     /// What the node does not know yet. The outer `None` means that the node no longer exists, or that the term is over.
     fn news(&self, told: &mut Told, settled: u64) -> Option<Option<SessionMessage>> {
         let manager = &self.manager;
-        let (state, orders) = manager.desk.orders(&self.node, told.revision.as_ref())?;
+        let (state, assignment) = manager.assignments.of(&self.node, told.revision.as_ref())?;
         let object = state.node(&self.node)?;
         let mut message = SessionMessage {
             session_id: self.session.clone(),
@@ -303,9 +308,9 @@ impl Follower {
             ..SessionMessage::default()
         };
         let mut news = false;
-        if let Some((revision, new)) = orders {
+        if let Some((revision, new)) = assignment {
             told.revision = Some(revision);
-            news = told.take_orders(&mut message, new, self.takes_changes);
+            news = told.take_assignment(&mut message, new, self.takes_changes);
         }
         // A node with an older version does not report what it has applied.
         manager.hub.looked(&self.node, &self.session, message.index, news && self.takes_changes);

@@ -55,8 +55,8 @@ fn the_files_of_0_1_are_read() {
     assert_eq!(web.spec.mode, ServiceMode::Replicated { replicas: 2 });
     assert!(state.tasks_of_service(&web.id).all(|task| task.status.state == TaskState::Running));
 
-    let saved = disk::load(&layout.agent(), &vault).expect("orders").expect("some");
-    assert_eq!(saved.orders.tasks().count(), 2);
+    let saved = disk::load(&layout.agent(), &vault).expect("assignment").expect("some");
+    assert_eq!(saved.assignment.task_ids().count(), 2);
     assert!(saved.statuses.values().all(|status| status.state == TaskState::Running));
 }
 

@@ -194,9 +194,9 @@ impl Containers {
     ) -> Result<Launched> {
         let launched = run::watch(dir.clone(), pid).await?;
         let pending = std::mem::take(&mut *container.pending.lock().unwrap_or_else(PoisonError::into_inner));
-        for plug in pending {
+        for client in pending {
             let joining = self.processes.joining(container, true);
-            plug.join(&dir, joining).await.map_err(io("attach to monitor in", &dir))?;
+            client.join(&dir, joining).await.map_err(io("attach to monitor in", &dir))?;
         }
         spawned.order_start().await?;
         match spawned.report().await? {

@@ -8,7 +8,7 @@ use crate::container::Container;
 use crate::context::blocking;
 use crate::error::Result;
 use crate::folders::remove_small;
-use crate::monitor::{self, Plug, PlugOptions};
+use crate::monitor::{self, Client, ClientOptions};
 use crate::record::{Record, Rootfs};
 use crate::request::{Attachment, Exit, InjectedFile, WaitCondition};
 use crate::run::{Launched, lost, read_exit};
@@ -147,14 +147,14 @@ impl Containers {
         container: &Arc<Container>,
         stdin: bool,
     ) -> Result<(Launched, monitor::Ends)> {
-        let (plug, ends) = Plug::new(PlugOptions {
+        let (client, ends) = Client::new(ClientOptions {
             stdin,
             stdout: true,
             stderr: true,
             close_stdin: true,
             detach_keys: None,
         });
-        container.pending.lock().unwrap_or_else(PoisonError::into_inner).push(plug);
+        container.pending.lock().unwrap_or_else(PoisonError::into_inner).push(client);
         Ok((self.launch(container).await?, ends))
     }
 

@@ -5,7 +5,7 @@ use super::logs::{self, End, Log};
 use crate::container::{Container, Life};
 use crate::error::{Error, Result, io};
 
-use crate::monitor::{DEFAULT_DETACH_KEYS, Ends, Joining, Plug, PlugOptions};
+use crate::monitor::{Client, ClientOptions, DEFAULT_DETACH_KEYS, Ends, Joining};
 use crate::record::LogChoice;
 use crate::request::{AttachOptions, Attachment, Flow, Frame, LogLine, LogOptions};
 use futures_util::StreamExt;
@@ -37,14 +37,14 @@ impl Processes {
         let past = if options.logs { Some(self.past_output(&container, &options).await?) } else { None };
         let (input, live) = if options.stream {
             let keys = options.detach_keys.clone().unwrap_or_else(|| DEFAULT_DETACH_KEYS.to_vec());
-            let (plug, ends) = Plug::new(PlugOptions {
+            let (client, ends) = Client::new(ClientOptions {
                 stdin: options.stdin && open_stdin,
                 stdout: options.stdout,
                 stderr: options.stderr,
                 close_stdin,
                 detach_keys: tty.then_some(keys),
             });
-            self.join(&container, plug).await?;
+            self.join(&container, client).await?;
             let Ends { input, output } = ends;
             (input, Some(output))
         } else {
@@ -56,14 +56,14 @@ impl Processes {
         Ok(Attachment { tty, input, output })
     }
 
-    async fn join(&self, container: &Arc<Container>, plug: Plug) -> Result<()> {
+    async fn join(&self, container: &Arc<Container>, client: Client) -> Result<()> {
         // This must come before the run is read, so that its end is counted after it.
         let joining = self.joining(container, false);
         let Some(run) = container.run() else {
-            container.pending.lock().unwrap_or_else(PoisonError::into_inner).push(plug);
+            container.pending.lock().unwrap_or_else(PoisonError::into_inner).push(client);
             return Ok(());
         };
-        match plug.join(&run.dir, joining).await {
+        match client.join(&run.dir, joining).await {
             Ok(()) => Ok(()),
             // The process has just ended. There is no more output, and the client's ends will say so.
             Err(_) if !container.life.borrow().running || !run.dir.join("attach.sock").exists() => Ok(()),

@@ -6,7 +6,7 @@ use super::early::{self, Early};
 use crate::container::Container;
 use crate::context::{blocking, random_id};
 use crate::error::{Error, Result, io, parameter};
-use crate::monitor::{self, DEFAULT_DETACH_KEYS, Ends, Joining, Plug, PlugOptions};
+use crate::monitor::{self, Client, ClientOptions, DEFAULT_DETACH_KEYS, Ends, Joining};
 use crate::request::{Attachment, ExecSpec, ExecStart, ExecView, Flow, Frame, StdStream};
 use crate::run::{self, Launched, read_exit};
 use crate::spec::{self, limits, security};
@@ -165,7 +165,7 @@ impl Processes {
         }
         let words = exec.spec.cmd.join(" ");
         self.directory.event(&container, &format!("exec_start: {words}"), &[("execID", exec.id.clone())]);
-        let (plug, ends) = self.plug(&exec, how);
+        let (client, ends) = self.client(&exec, how);
         let size = match how {
             ExecStart::Attached { console_size: Some(size) } => Some(size),
             _ => exec.spec.console_size,
@@ -173,7 +173,7 @@ impl Processes {
         let processes = self.clone();
         let (started, owner) = (Arc::clone(&exec), Arc::clone(&container));
         // A client that disconnects must not leave a process that nobody watches.
-        let ran = tokio::spawn(async move { processes.run(&owner, &started, size, plug).await })
+        let ran = tokio::spawn(async move { processes.run(&owner, &started, size, client).await })
             .await
             .map_err(|_| Error::Cancelled("starting an exec"))?;
         match ran {
@@ -188,20 +188,20 @@ impl Processes {
         Ok(ends.map(|ends| Attachment { tty: exec.spec.tty, input: ends.input, output: ends.output }))
     }
 
-    fn plug(&self, exec: &Exec, how: ExecStart) -> (Option<Plug>, Option<Ends>) {
+    fn client(&self, exec: &Exec, how: ExecStart) -> (Option<Client>, Option<Ends>) {
         if how == ExecStart::Detached {
             return (None, None);
         }
         let keys =
             monitor::detach_keys(&exec.spec.detach_keys).unwrap_or_else(|| DEFAULT_DETACH_KEYS.to_vec());
-        let (plug, ends) = Plug::new(PlugOptions {
+        let (client, ends) = Client::new(ClientOptions {
             stdin: exec.spec.attach_stdin,
             stdout: exec.spec.attach_stdout,
             stderr: exec.spec.attach_stderr,
             close_stdin: true,
             detach_keys: exec.spec.tty.then_some(keys),
         });
-        (Some(plug), Some(ends))
+        (Some(client), Some(ends))
     }
 
     async fn run(
@@ -209,9 +209,9 @@ impl Processes {
         container: &Arc<Container>,
         exec: &Arc<Exec>,
         size: Option<(u16, u16)>,
-        plug: Option<Plug>,
+        client: Option<Client>,
     ) -> Result<()> {
-        let started = self.launch(container, exec, size, plug).await;
+        let started = self.launch(container, exec, size, client).await;
         match started {
             Ok((run, exit)) => {
                 exec.state().run = Some(run.clone());
@@ -233,7 +233,7 @@ impl Processes {
         container: &Arc<Container>,
         exec: &Exec,
         size: Option<(u16, u16)>,
-        plug: Option<Plug>,
+        client: Option<Client>,
     ) -> Result<(ExecRun, UnixStream)> {
         let dir = self.context.exec_folder(&exec.id);
         let mut spawned = match exec.monitor.take().await {
@@ -255,7 +255,7 @@ impl Processes {
             kind: MonitorKind::Exec { container: container.id.to_string(), process: document },
             runtime: self.context.runtime_choice(&runtime)?,
             terminal: exec.spec.tty,
-            open_stdin: exec.spec.attach_stdin && plug.is_some(),
+            open_stdin: exec.spec.attach_stdin && client.is_some(),
             stdin_once: true,
             console_size: size,
             log: None,
@@ -263,9 +263,9 @@ impl Processes {
         spawned.configure(&config).await?;
         let mut report = spawned.report().await?;
         let mut joined: Option<UnixStream> = None;
-        let mut plug = plug;
+        let mut client = client;
         if matches!(report, Report::Created { .. }) {
-            joined = Some(self.join_client(container, exec, &dir, plug.take()).await?);
+            joined = Some(self.join_client(container, exec, &dir, client.take()).await?);
             spawned.order_start().await?;
             report = spawned.report().await?;
         }
@@ -280,7 +280,7 @@ impl Processes {
         };
         let exit = match joined {
             Some(exit) => exit,
-            None => self.join_client(container, exec, &dir, plug).await?,
+            None => self.join_client(container, exec, &dir, client).await?,
         };
         Ok((self.note_run(&dir, pid)?, exit))
     }
@@ -291,9 +291,9 @@ impl Processes {
         container: &Arc<Container>,
         exec: &Exec,
         dir: &Path,
-        plug: Option<Plug>,
+        client: Option<Client>,
     ) -> Result<UnixStream> {
-        if let Some(plug) = plug {
+        if let Some(client) = client {
             let (directory, owner) = (Arc::clone(&self.directory), Arc::clone(container));
             let (mut ended, closing) = (exec.ended.subscribe(), self.context.closing.clone());
             let joining = Joining {
@@ -306,7 +306,7 @@ impl Processes {
                 }),
                 own: true,
             };
-            plug.join(dir, joining).await.map_err(io("attach to monitor in", dir))?;
+            client.join(dir, joining).await.map_err(io("attach to monitor in", dir))?;
         }
         monitor::connect(dir, Subscription::EXIT).await.map_err(io("connect to monitor in", dir))
     }

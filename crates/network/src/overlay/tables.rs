@@ -115,7 +115,7 @@ impl Networks {
     /// Skips sandboxes that are being created, because their creator writes the table, and those that are
     /// being removed.
     fn update_one(&self, id: &str, differences: &mut Differences) -> Result<()> {
-        self.gates.pass(id, || {
+        self.locks.hold(id, || {
             let wanted = {
                 let inner = self.lock();
                 let record = inner.sandboxes.get(id).filter(|_| !inner.building.contains(id));
@@ -129,7 +129,7 @@ impl Networks {
         })
     }
 
-    /// The caller holds the sandbox's gate.
+    /// The caller holds the sandbox's lock.
     fn write_sandbox(&self, id: &str, wanted: VipRules, differences: &mut Differences) -> Result<()> {
         let table = self.overlay.lock().tables.remove(id);
         let (old, mut socket) = match table {

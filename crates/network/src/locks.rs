@@ -1,33 +1,33 @@
-//! A gate lets only one thread at a time write the rules and names of a sandbox.
+//! A lock lets only one thread at a time write the rules and names of a sandbox.
 //!
-//! The thread derives them from the newest state *while it holds the gate*. So an older state never
+//! The thread derives them from the newest state *while it holds the lock*. So an older state never
 //! overwrites a newer one.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The gates of all sandboxes. A gate exists only while a thread uses it.
+/// The locks of all sandboxes. A lock exists only while a thread uses it.
 #[derive(Debug, Default)]
-pub(crate) struct Gates {
+pub(crate) struct SandboxLocks {
     open: Mutex<HashMap<String, Arc<Mutex<()>>>>,
 }
 
-impl Gates {
-    /// Runs `work` while no other thread holds this sandbox's gate.
-    pub fn pass<T>(&self, sandbox: &str, work: impl FnOnce() -> T) -> T {
-        let gate = {
+impl SandboxLocks {
+    /// Runs `work` while no other thread holds this sandbox's lock.
+    pub fn hold<T>(&self, sandbox: &str, work: impl FnOnce() -> T) -> T {
+        let lock = {
             let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
             Arc::clone(open.entry(sandbox.to_owned()).or_default())
         };
         let result = {
-            let _alone = gate.lock().unwrap_or_else(PoisonError::into_inner);
+            let _alone = lock.lock().unwrap_or_else(PoisonError::into_inner);
             work()
         };
-        drop(gate);
+        drop(lock);
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        // Gates are cloned only under the map's lock. So if the map has the last reference, no thread uses
-        // the gate.
-        if open.get(sandbox).is_some_and(|gate| Arc::strong_count(gate) == 1) {
+        // Locks are cloned only under the map's lock. So if the map has the last reference, no thread uses
+        // the lock.
+        if open.get(sandbox).is_some_and(|lock| Arc::strong_count(lock) == 1) {
             open.remove(sandbox);
         }
         result
@@ -41,12 +41,12 @@ mod tests {
 
     #[test]
     fn one_at_a_time_passes_and_nothing_stays() {
-        let (gates, inside) = (Gates::default(), AtomicUsize::new(0));
+        let (locks, inside) = (SandboxLocks::default(), AtomicUsize::new(0));
         std::thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
                     for _ in 0..200 {
-                        gates.pass("a", || {
+                        locks.hold("a", || {
                             assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0);
                             std::thread::yield_now();
                             inside.fetch_sub(1, Ordering::SeqCst);
@@ -54,8 +54,8 @@ mod tests {
                     }
                 });
             }
-            scope.spawn(|| gates.pass("b", || gates.pass("c", || ())));
+            scope.spawn(|| locks.hold("b", || locks.hold("c", || ())));
         });
-        assert!(gates.open.lock().unwrap().is_empty());
+        assert!(locks.open.lock().unwrap().is_empty());
     }
 }

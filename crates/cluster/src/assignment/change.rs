@@ -1,7 +1,6 @@
 //! The difference between two assignments of a node. One more service in a network of a thousand adds one
 //! line. Pure.
 
-use super::Orders;
 use gantry_model::front::FrontService;
 use gantry_model::id::{ConfigId, NetworkId, SecretId, ServiceId, TaskId};
 use gantry_model::network::Network;
@@ -18,7 +17,7 @@ use std::net::IpAddr;
 
 /// The difference between a node's assignment and a newer one.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct OrdersChange {
+pub struct AssignmentChange {
     tasks: ListChange<Shared<Task>>,
     secrets: ListChange<Shared<Secret>>,
     configs: ListChange<Shared<Config>>,
@@ -110,10 +109,9 @@ enum MeshChange {
     Ports(ListChange<IngressPort>),
 }
 
-impl OrdersChange {
+impl AssignmentChange {
     /// The difference between two assignments. A node's own reports do not count, because it knows them.
-    pub fn between(old: &Orders, new: &Orders) -> Self {
-        let (old, new) = (&old.assignment, &new.assignment);
+    pub fn between(old: &Assignment, new: &Assignment) -> Self {
         Self {
             tasks: ListChange::between(&old.tasks, &new.tasks),
             secrets: ListChange::between(&old.secrets, &new.secrets),
@@ -132,8 +130,8 @@ impl OrdersChange {
     }
 
     /// Applies the difference.
-    pub fn apply(self, orders: &mut Orders) {
-        let Assignment { tasks, secrets, configs, overlay, networks, front, rights } = &mut orders.assignment;
+    pub fn apply(self, assignment: &mut Assignment) {
+        let Assignment { tasks, secrets, configs, overlay, networks, front, rights } = assignment;
         self.tasks.apply(tasks);
         self.secrets.apply(secrets);
         self.configs.apply(configs);
@@ -413,7 +411,7 @@ mod tests {
     }
 
     /// The assignment of a node with one task for each service. Each service has a port.
-    fn orders(services: std::ops::Range<u32>) -> Orders {
+    fn assignment(services: std::ops::Range<u32>) -> Assignment {
         let endpoint = |n| {
             Shared::from(OverlayEndpoint {
                 addresses: vec![address(2 * n + 1)],
@@ -452,29 +450,29 @@ mod tests {
             ),
         };
         let tasks = services.map(task).map(Shared::from).collect();
-        Orders { assignment: Assignment { tasks, overlay: Some(overlay), ..Assignment::default() } }
+        Assignment { tasks, overlay: Some(overlay), ..Assignment::default() }
     }
 
     #[test]
-    fn changes_make_the_new_orders_of_the_old() {
+    fn changes_make_the_new_assignment_of_the_old() {
         for (old, new) in [(1..5, 2..7), (1..5, 1..1), (1..1, 1..5), (3..4, 3..4)] {
-            let (mut old, new) = (orders(old), orders(new));
-            let change = OrdersChange::between(&old, &new);
+            let (mut old, new) = (assignment(old), assignment(new));
+            let change = AssignmentChange::between(&old, &new);
             assert_eq!(change.is_empty(), old == new);
-            let told: OrdersChange =
+            let told: AssignmentChange =
                 serde_json::from_slice(&serde_json::to_vec(&change).expect("json")).expect("read");
             told.apply(&mut old);
             assert_eq!(old, new);
         }
-        let (mut old, nothing) = (orders(1..3), Orders::default());
-        OrdersChange::between(&old, &nothing).apply(&mut old);
+        let (mut old, nothing) = (assignment(1..3), Assignment::default());
+        AssignmentChange::between(&old, &nothing).apply(&mut old);
         assert_eq!(old, nothing);
     }
 
     #[test]
     fn one_service_more_is_told_in_as_few_words_among_a_thousand_as_among_ten() {
         let told = |count: u32| {
-            let change = OrdersChange::between(&orders(1..count), &orders(1..count + 1));
+            let change = AssignmentChange::between(&assignment(1..count), &assignment(1..count + 1));
             serde_json::to_vec(&change).expect("json").len()
         };
         let (few, many) = (told(10), told(1000));
@@ -483,11 +481,11 @@ mod tests {
 
     #[test]
     fn a_report_does_not_come_back_as_an_order() {
-        let (old, mut new) = (orders(1..3), orders(1..3));
-        new.assignment.tasks[0].status.state = TaskState::Running;
-        new.assignment.tasks[0].running_at = Some(jiff::Timestamp::UNIX_EPOCH.into());
-        assert!(OrdersChange::between(&old, &new).is_empty());
-        new.assignment.tasks[0].desired_state = TaskState::Shutdown;
-        assert!(!OrdersChange::between(&old, &new).is_empty());
+        let (old, mut new) = (assignment(1..3), assignment(1..3));
+        new.tasks[0].status.state = TaskState::Running;
+        new.tasks[0].running_at = Some(jiff::Timestamp::UNIX_EPOCH.into());
+        assert!(AssignmentChange::between(&old, &new).is_empty());
+        new.tasks[0].desired_state = TaskState::Shutdown;
+        assert!(!AssignmentChange::between(&old, &new).is_empty());
     }
 }

@@ -1,37 +1,26 @@
-//! Orders: the assignment of one node as a manager sends it. The first message has all of it, and later ones
+//! The assignment of one node as a manager sends it. The first message has all of it, and later ones
 //! only the changes.
 
 mod change;
 
-pub use change::OrdersChange;
+pub use change::AssignmentChange;
 
-use gantry_model::id::{NodeId, TaskId};
-use gantry_model::overlay::OverlayState;
+use gantry_model::id::NodeId;
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::{Assigner, Assignment, Concerned, Revision, State};
-use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The assignment of one node: its tasks (including ended ones that are still listed), what they use, and the
-/// cluster's networks. The node removes everything from an earlier assignment that is no longer in this one.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Orders {
-    /// The planner's assignment.
-    pub assignment: Assignment,
-}
-
 /// An assignment, and what identifies it.
-type Revised = (Revision, Orders);
+type Revised = (Revision, Assignment);
 
 /// Makes the assignments of all nodes. Common parts are made once, and a node's assignment only if it may
 /// have changed.
 #[derive(Default)]
-pub struct Desk {
+pub struct Assignments {
     assigner: Mutex<Option<Assigner>>,
 }
 
-impl Desk {
+impl Assignments {
     fn lock(&self) -> MutexGuard<'_, Option<Assigner>> {
         self.assigner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -47,11 +36,11 @@ impl Desk {
 
     /// The present state, and a node's assignment in it unless the node knows that already. `None` if this manager does not
     /// lead any more.
-    pub fn orders(&self, node: &NodeId, known: Option<&Revision>) -> Option<(Arc<State>, Option<Revised>)> {
+    pub fn of(&self, node: &NodeId, known: Option<&Revision>) -> Option<(Arc<State>, Option<Revised>)> {
         let mut assigner = self.lock();
         let assigner = assigner.as_mut()?;
         let revision = Some(assigner.revision(node)).filter(|revision| known != Some(revision));
-        let news = revision.map(|revision| (revision, Orders { assignment: assigner.assignment(node) }));
+        let news = revision.map(|revision| (revision, assigner.assignment(node)));
         Some((Arc::clone(assigner.state()), news))
     }
 
@@ -64,16 +53,4 @@ impl Desk {
 /// Whether a task that accepts requests is told to stop.
 pub fn stops_serving(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.desired_state > TaskState::Complete
-}
-
-impl Orders {
-    /// All tasks of which the node may have a container.
-    pub fn tasks(&self) -> impl Iterator<Item = TaskId> + '_ {
-        self.assignment.tasks.iter().map(|task| task.id.clone())
-    }
-
-    /// The cluster's networks on this node.
-    pub fn overlay(&self) -> Option<&OverlayState> {
-        self.assignment.overlay.as_ref()
-    }
 }
