@@ -1,7 +1,7 @@
 //! The errors of the cluster: a kind that decides the HTTP status, and a sentence for the user.
 
-use crate::format::Unreadable;
 pub(crate) use gantry_model::error::chain;
+use gantry_model::format::Unreadable;
 use serde::{Deserialize, Serialize};
 
 /// The kind of an error. The HTTP layer turns it into a status code.

@@ -10,6 +10,10 @@
 //! | `node::supervisor` | every node | time, and a new role: it starts and ends the manager, and renews certificates |
 //! | `agent::session` | every node | the leader's messages, and the time for a heartbeat |
 //! | `agent::worker` | every node | a new assignment |
+//! | `agent::networks` | every node | the worker, when the cluster's networks have changed |
+//! | `agent::disk` | every node | new statuses of tasks |
+//! | `agent::logs` | every node | time: it removes kept logs |
+//! | `node::succession` | managers | time: it looks for a newer generation of the store |
 //! | `agent::runner`, one for each task | every node | a new desired state, and the container's end |
 //! | `raft` or `etcd`, on `store::threads` | managers | proposals, and the other managers or etcd |
 //! | `manager::events` | managers | each applied batch |
@@ -26,7 +30,6 @@ pub mod control;
 pub mod error;
 pub(crate) mod etcd;
 pub mod executor;
-pub(crate) mod format;
 pub mod identity;
 pub(crate) mod leader;
 pub(crate) mod manager;

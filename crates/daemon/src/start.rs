@@ -8,6 +8,7 @@
 //! (the node's tasks keep running) · engine (its records are already durable; monitors and containers keep
 //! running) · networks · socket files and pidfile.
 
+mod format;
 pub mod halt;
 mod parts;
 
@@ -71,6 +72,15 @@ pub enum StartError {
     /// Another daemon uses the data folder.
     #[error(transparent)]
     Lock(#[from] LockError),
+    /// The data folder has a format that this program does not know.
+    #[error("read {}", path.display())]
+    Format {
+        /// The file that says so.
+        path: PathBuf,
+        /// The cause.
+        #[source]
+        source: gantry_model::format::Unreadable,
+    },
     /// The API's sockets cannot be opened.
     #[error(transparent)]
     Listen(#[from] ListenError),
@@ -219,6 +229,7 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
         tracing::warn!("{warning}");
     }
     let lock = DataLock::claim(&settings.data_root)?;
+    format::claim(&settings.data_root)?;
     std::fs::create_dir_all(&settings.run_root).map_err(file("make the run folder", &settings.run_root))?;
     let keepers = settings.delegated_cgroup.as_deref().map(Keepers::open).transpose();
     let keepers = keepers.map_err(StartError::Delegation)?;

@@ -14,6 +14,7 @@ pub mod duration;
 pub mod endpoint;
 pub mod error;
 pub mod fault;
+pub mod format;
 pub mod front;
 pub mod function;
 pub mod handover;

@@ -9,9 +9,9 @@
 use super::{Agent, Received};
 use crate::assignment::AssignmentChange;
 use crate::error::{Error, Result};
-use crate::format;
 use crate::identity::files;
 use crate::identity::vault::Vault;
+use gantry_model::format;
 use gantry_model::id::TaskId;
 use gantry_model::task::TaskStatus;
 use gantry_planner::Assignment;

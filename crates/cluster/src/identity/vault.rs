@@ -12,9 +12,9 @@
 //! the old key disappears with the old log and snapshots.
 
 use super::{IdentityError, files, random};
-use crate::format::{self, Newer, Unreadable};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use gantry_model::format::{self, Newer, Unreadable};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

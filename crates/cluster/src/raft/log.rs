@@ -3,8 +3,8 @@
 
 use super::{EntryOf, LogIdOf, Types, VoteOf};
 use crate::error::{Error, Result};
-use crate::format::Head;
 use crate::identity::vault::Vault;
+use gantry_model::format::Head;
 use gantry_planner::State;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};

@@ -2,11 +2,11 @@
 
 use super::{Applied, Types, lines};
 use crate::error::{Error, Result};
-use crate::format;
 use crate::identity::files;
 use crate::identity::vault::Vault;
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
+use gantry_model::format;
 use gantry_planner::state::{Reader, State};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};

@@ -19,6 +19,7 @@ pub fn run(settings: Settings) -> Result<(), StartError> {
     }
     on_threads(async {
         let _lock = DataLock::claim(&settings.data_root)?;
+        super::format::claim(&settings.data_root)?;
         let config = EngineConfig { restarts: false, ..parts::engine_config(&settings, "")? };
         let (_, networks, engine) = open_engine(&settings, config, parts::network_config(&settings)?).await?;
         let left = stop_all(&engine).await;

@@ -4,8 +4,8 @@
 //! anything. If you change a file's layout, raise its number, keep a reader for the older ones, and leave the
 //! fixture of the previous release (`tests/release`) as it is.
 
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// A file was written by a newer program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -29,7 +29,7 @@ pub enum Unreadable {
 }
 
 /// The beginning of every format.
-#[derive(Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Head {
     /// The format.
     pub format: u32,
