@@ -4,6 +4,7 @@ use crate::config::{Built, config, entry};
 use crate::error::{Cause, Result};
 use crate::step::{self, Below};
 use crate::work::{Earlier, Finished, Work};
+use futures_util::future::BoxFuture;
 use futures_util::future::{FutureExt, try_join_all};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Copy, Evaluated, Item, Lines, Operation, Selection, Source, Step};
@@ -43,47 +44,49 @@ impl Prepared {
     }
 
     /// Runs all steps. The first failure ends the others, and so does dropping the future.
-    pub async fn run(self) -> Result<Built> {
-        if self.stages.len() > MOST_STAGES {
-            return Err(Cause::TooManyStages(self.stages.len()).into());
-        }
-        self.announce();
-        let mut earlier = Earlier::new();
-        for stage in &self.stages {
-            // A stage waits for the tasks of others, not for their futures: polling a long chain of those would overflow the stack.
-            let work = work_on(Arc::clone(&self.work), Arc::clone(stage), earlier.clone());
-            let task = AbortOnDropHandle::new(tokio::spawn(work));
-            let ended =
-                task.map(|done| done.unwrap_or_else(|_| Err(Cause::Cancelled("running a stage").into())));
-            earlier.insert(stage.stage, ended.boxed().shared());
-        }
-        try_join_all(earlier.values().cloned()).await?;
-        let steps = self.work.note_use().await?;
-        let finished = self.work.stage(self.target.stage, &earlier).await?;
-        let created = self.work.epoch.or(finished.created);
-        let mut config =
-            config(&self.target, self.platform(), finished.history.clone(), &finished.layers, created);
-        if let Some(config) = config.config.as_mut().filter(|_| finished.args_escaped) {
-            config.args_escaped = Some(true);
-        }
-        if self.work.request.has_cache {
-            let mut cached = self.work.builder.inner.images.steps_in(&finished.layers, &steps);
-            for step in &mut cached {
-                step.key = self.work.tenant().turn(step.key);
-                step.created = self.work.epoch.unwrap_or(step.created);
+    pub fn run(self) -> BoxFuture<'static, Result<Built>> {
+        Box::pin(async move {
+            if self.stages.len() > MOST_STAGES {
+                return Err(Cause::TooManyStages(self.stages.len()).into());
             }
-            config.cache = Some(cached);
-        }
-        Ok(Built {
-            platform: self.platform().clone(),
-            config,
-            layers: finished.layers.clone(),
-            steps,
-            materials: self.work.images.materials(),
-            request: Arc::clone(&self.work.request),
-            epoch: self.work.epoch,
-            begun: self.work.images.begun,
-            _hold: Arc::clone(&self.work.hold),
+            self.announce();
+            let mut earlier = Earlier::new();
+            for stage in &self.stages {
+                // A stage waits for the tasks of others, not for their futures: polling a long chain of those would overflow the stack.
+                let work = work_on(Arc::clone(&self.work), Arc::clone(stage), earlier.clone());
+                let task = AbortOnDropHandle::new(tokio::spawn(work));
+                let ended =
+                    task.map(|done| done.unwrap_or_else(|_| Err(Cause::Cancelled("running a stage").into())));
+                earlier.insert(stage.stage, ended.boxed().shared());
+            }
+            try_join_all(earlier.values().cloned()).await?;
+            let steps = self.work.note_use().await?;
+            let finished = self.work.stage(self.target.stage, &earlier).await?;
+            let created = self.work.epoch.or(finished.created);
+            let mut config =
+                config(&self.target, self.platform(), finished.history.clone(), &finished.layers, created);
+            if let Some(config) = config.config.as_mut().filter(|_| finished.args_escaped) {
+                config.args_escaped = Some(true);
+            }
+            if self.work.request.has_cache {
+                let mut cached = self.work.builder.inner.images.steps_in(&finished.layers, &steps);
+                for step in &mut cached {
+                    step.key = self.work.tenant().turn(step.key);
+                    step.created = self.work.epoch.unwrap_or(step.created);
+                }
+                config.cache = Some(cached);
+            }
+            Ok(Built {
+                platform: self.platform().clone(),
+                config,
+                layers: finished.layers.clone(),
+                steps,
+                materials: self.work.images.materials(),
+                request: Arc::clone(&self.work.request),
+                epoch: self.work.epoch,
+                begun: self.work.images.begun,
+                _hold: Arc::clone(&self.work.hold),
+            })
         })
     }
 

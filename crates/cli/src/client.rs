@@ -8,6 +8,7 @@ use crate::host::Host;
 use bytes::Bytes;
 use connect::Stream;
 use futures_util::TryStreamExt;
+use futures_util::future::BoxFuture;
 use gantry_api::error::ErrorBody;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, UPGRADE};
 use http::{Method, Request, Response, StatusCode};
@@ -314,17 +315,26 @@ impl Client {
         Ok(Hijacked { io: upgraded(response, act).await?, multiplexed })
     }
 
-    async fn exchange(&self, call: Call, target: String, upgrade: bool) -> Result<Response<Incoming>> {
-        let host = connect::connect(&self.host).await?;
-        // The manager tells another node who asks, so that node never sees the token.
-        let signed = |call: Call| {
-            call.header_option("authorization", self.token().map(|token| format!("Bearer {token}")))
-        };
-        let Some(node) = &self.node else { return exchange_on(host, signed(call), target, upgrade).await };
-        let path = format!("/gantry/nodes/{}/connect", segment(node));
-        let connected = exchange_on(host, signed(Call::post(path.clone())), path, true).await?;
-        let stream = upgraded(connected, format!("connect to node {node}")).await?;
-        exchange_on(Box::new(stream), call, target, upgrade).await
+    fn exchange(
+        &self,
+        call: Call,
+        target: String,
+        upgrade: bool,
+    ) -> BoxFuture<'_, Result<Response<Incoming>>> {
+        Box::pin(async move {
+            let host = connect::connect(&self.host).await?;
+            // The manager tells another node who asks, so that node never sees the token.
+            let signed = |call: Call| {
+                call.header_option("authorization", self.token().map(|token| format!("Bearer {token}")))
+            };
+            let Some(node) = &self.node else {
+                return exchange_on(host, signed(call), target, upgrade).await;
+            };
+            let path = format!("/gantry/nodes/{}/connect", segment(node));
+            let connected = exchange_on(host, signed(Call::post(path.clone())), path, true).await?;
+            let stream = upgraded(connected, format!("connect to node {node}")).await?;
+            exchange_on(Box::new(stream), call, target, upgrade).await
+        })
     }
 }
 

@@ -14,6 +14,7 @@ pub mod swarm;
 use crate::error::{Error, Result};
 use crate::manager::Manager;
 use crate::store::ProposeError;
+use futures_util::future::BoxFuture;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{Scale, Service};
 use gantry_planner::validate::Invalid;
@@ -31,10 +32,12 @@ const TRIES: usize = 10;
 
 /// Executes one write on the leader. Refusals have the wording that Docker's clients know; see
 /// [`Error::into_status`].
-pub async fn execute(manager: &Manager, request: Request) -> Result<Reply> {
-    // Docker's clients know nothing about rights.
-    let is_plain = matches!(request, Request::EditRights(_));
-    carry_out(manager, request).await.map_err(|error| if is_plain { error } else { error.into_status() })
+pub fn execute(manager: &Manager, request: Request) -> BoxFuture<'_, Result<Reply>> {
+    Box::pin(async move {
+        // Docker's clients know nothing about rights.
+        let is_plain = matches!(request, Request::EditRights(_));
+        carry_out(manager, request).await.map_err(|error| if is_plain { error } else { error.into_status() })
+    })
 }
 
 async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {

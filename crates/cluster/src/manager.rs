@@ -37,6 +37,7 @@ use crate::rpc::place::Listener;
 use crate::rpc::status::{error_of, is_transport, never_connected};
 use crate::store::Store;
 use crate::store::shelf::Shelf;
+use futures_util::future::BoxFuture;
 use gantry_model::id::NodeId;
 use gantry_model::node::NodeState;
 use gantry_planner::State;
@@ -105,33 +106,35 @@ pub struct ManagerConfig {
 
 impl Manager {
     /// Starts the store and the server on a socket that is already bound.
-    pub async fn start(config: ManagerConfig, listener: Listener) -> Result<Self> {
-        let id = config.credentials.current().identity.subject.node_id.clone();
-        let (dialer, timing) = (config.dialer.clone(), config.timing.clone());
-        let store = Store::open(&config.shelf, id, dialer, timing).await?;
-        let (reports, writer) = Reports::new(store.clone());
-        let manager = Self {
-            store,
-            reports,
-            shelf: config.shelf,
-            dialer: config.dialer,
-            hub: Arc::new(Hub::default()),
-            assignments: Arc::default(),
-            timing: config.timing,
-            executor: Arc::clone(&config.executor),
-            invitations: Arc::default(),
-            writes: Arc::default(),
-            membership: Arc::default(),
-            turn: Arc::default(),
-            events: config.events,
-            stop: CancellationToken::new(),
-            tasks: TaskTracker::new(),
-        };
-        manager.tasks.spawn(manager.clone().serve(listener, config.credentials, config.executor));
-        manager.tasks.spawn(manager.stopped().run_until_cancelled_owned(writer));
-        manager.tasks.spawn(leader::run(manager.clone()));
-        manager.tasks.spawn(events::run(manager.clone(), manager.events.clone()));
-        Ok(manager)
+    pub fn start(config: ManagerConfig, listener: Listener) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            let id = config.credentials.current().identity.subject.node_id.clone();
+            let (dialer, timing) = (config.dialer.clone(), config.timing.clone());
+            let store = Store::open(&config.shelf, id, dialer, timing).await?;
+            let (reports, writer) = Reports::new(store.clone());
+            let manager = Self {
+                store,
+                reports,
+                shelf: config.shelf,
+                dialer: config.dialer,
+                hub: Arc::new(Hub::default()),
+                assignments: Arc::default(),
+                timing: config.timing,
+                executor: Arc::clone(&config.executor),
+                invitations: Arc::default(),
+                writes: Arc::default(),
+                membership: Arc::default(),
+                turn: Arc::default(),
+                events: config.events,
+                stop: CancellationToken::new(),
+                tasks: TaskTracker::new(),
+            };
+            manager.tasks.spawn(manager.clone().serve(listener, config.credentials, config.executor));
+            manager.tasks.spawn(manager.stopped().run_until_cancelled_owned(writer));
+            manager.tasks.spawn(leader::run(manager.clone()));
+            manager.tasks.spawn(events::run(manager.clone(), manager.events.clone()));
+            Ok(manager)
+        })
     }
 
     /// Cancelled when the manager stops.
@@ -183,42 +186,46 @@ impl Manager {
     }
 
     /// Executes a write on the leader, whichever node it is, and waits until this node sees the result.
-    pub async fn write(&self, request: Request) -> Result<Reply> {
-        let deadline = Instant::now() + self.store.patience();
-        loop {
-            match self.try_write(&request, deadline).await {
-                Ok(outcome) => {
-                    let reply = outcome.reply?;
-                    self.store.wait_applied(outcome.index, CATCH_UP).await?;
-                    return Ok(reply);
+    pub fn write(&self, request: Request) -> BoxFuture<'_, Result<Reply>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + self.store.patience();
+            loop {
+                match self.try_write(&request, deadline).await {
+                    Ok(outcome) => {
+                        let reply = outcome.reply?;
+                        self.store.wait_applied(outcome.index, CATCH_UP).await?;
+                        return Ok(reply);
+                    }
+                    Err(Attempt::Final(error)) => return Err(self.store.explain(error)),
+                    Err(Attempt::Again) if Instant::now() >= deadline => {
+                        return Err(self.store.explain(Error::no_leader()));
+                    }
+                    Err(Attempt::Again) => tokio::time::sleep(Duration::from_millis(50)).await,
                 }
-                Err(Attempt::Final(error)) => return Err(self.store.explain(error)),
-                Err(Attempt::Again) if Instant::now() >= deadline => {
-                    return Err(self.store.explain(Error::no_leader()));
-                }
-                Err(Attempt::Again) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
-        }
+        })
     }
 
     /// Waits until this node knows every write that was acknowledged before this call, at any manager. If
     /// there are too few managers for a leader, they acknowledge nothing new, so this node's state is the
     /// best possible answer.
-    pub async fn catch_up(&self) -> Result<()> {
-        let begun = Instant::now();
-        loop {
-            let Err(error) = self.write(Request::Read).await else { return Ok(()) };
-            // A store from which the state has moved knows all of it.
-            let is_hopeless = self.store.patience().is_zero() || self.store.moved_to().is_some();
-            if error.kind != ErrorKind::Unavailable || is_hopeless {
-                tracing::debug!(%error, "answering with what this manager knows");
-                return Ok(());
+    pub fn catch_up(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let begun = Instant::now();
+            loop {
+                let Err(error) = self.write(Request::Read).await else { return Ok(()) };
+                // A store from which the state has moved knows all of it.
+                let is_hopeless = self.store.patience().is_zero() || self.store.moved_to().is_some();
+                if error.kind != ErrorKind::Unavailable || is_hopeless {
+                    tracing::debug!(%error, "answering with what this manager knows");
+                    return Ok(());
+                }
+                if begun.elapsed() > CATCH_UP {
+                    return Err(error);
+                }
+                tokio::time::sleep(Duration::from_millis(50)).await;
             }
-            if begun.elapsed() > CATCH_UP {
-                return Err(error);
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        })
     }
 
     /// The state after [`Manager::catch_up`].

@@ -30,6 +30,7 @@ use crate::rpc::leader::LeaderCalls;
 use crate::rpc::place::{Listener, Place};
 use crate::store::Members;
 use crate::store::shelf::{self, Shelf};
+use futures_util::future::BoxFuture;
 use gantry_model::format;
 use gantry_model::id::{ClusterId, NodeId};
 use gantry_model::node::NodeRole;
@@ -176,61 +177,63 @@ struct Shared {
 
 impl Node {
     /// Starts the node with its settings and identity: first the manager, if it is one, then the agent.
-    pub async fn start(
+    pub fn start(
         config: ClusterConfig,
         settings: Settings,
         identity: NodeIdentity,
         vault: Vault,
         events: broadcast::Sender<ClusterEvent>,
-    ) -> Result<Self> {
-        let layout = Layout(config.state_dir.clone());
-        let (role, root_pem) = (identity.subject.role, identity.root_pem.clone());
-        let credentials =
-            Credentials::new(identity).map_err(|e| Error::trouble("use the node's certificate", &e))?;
-        let dialer = Dialer::new(credentials.clone(), settings.own_place());
-        let calls = LeaderCalls::new(dialer.clone(), settings.managers.clone());
-        let manager = match role {
-            NodeRole::Manager => {
-                Some(start_manager(&config, &vault, &settings, &credentials, &dialer, &events).await?)
-            }
-            NodeRole::Worker => None,
-        };
-        let agent = Agent::start(AgentConfig {
-            folder: layout.agent(),
-            vault: vault.clone(),
-            node_id: settings.node_id.clone(),
-            addr: address::host(&settings.advertise).to_owned(),
-            data_path_addr: settings.data_path.clone(),
-            root_pem,
-            calls: calls.clone(),
-            executor: Arc::clone(&config.executor),
-        });
-        let agent = match (agent.await, &manager) {
-            (Ok(agent), _) => agent,
-            (Err(error), Some(manager)) => {
-                manager.shutdown().await;
-                return Err(error);
-            }
-            (Err(error), None) => return Err(error),
-        };
-        let shared = Shared {
-            layout,
-            config,
-            vault,
-            settings: Mutex::new(settings),
-            credentials,
-            dialer,
-            calls,
-            agent,
-            manager: RwLock::new(manager),
-            events,
-            disk: tokio::sync::Mutex::new(()),
-            stop: CancellationToken::new(),
-            tasks: TaskTracker::new(),
-        };
-        let node = Self { shared: Arc::new(shared) };
-        node.shared.tasks.spawn(supervisor::run(node.clone()));
-        Ok(node)
+    ) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            let layout = Layout(config.state_dir.clone());
+            let (role, root_pem) = (identity.subject.role, identity.root_pem.clone());
+            let credentials =
+                Credentials::new(identity).map_err(|e| Error::trouble("use the node's certificate", &e))?;
+            let dialer = Dialer::new(credentials.clone(), settings.own_place());
+            let calls = LeaderCalls::new(dialer.clone(), settings.managers.clone());
+            let manager = match role {
+                NodeRole::Manager => {
+                    Some(start_manager(&config, &vault, &settings, &credentials, &dialer, &events).await?)
+                }
+                NodeRole::Worker => None,
+            };
+            let agent = Agent::start(AgentConfig {
+                folder: layout.agent(),
+                vault: vault.clone(),
+                node_id: settings.node_id.clone(),
+                addr: address::host(&settings.advertise).to_owned(),
+                data_path_addr: settings.data_path.clone(),
+                root_pem,
+                calls: calls.clone(),
+                executor: Arc::clone(&config.executor),
+            });
+            let agent = match (agent.await, &manager) {
+                (Ok(agent), _) => agent,
+                (Err(error), Some(manager)) => {
+                    manager.shutdown().await;
+                    return Err(error);
+                }
+                (Err(error), None) => return Err(error),
+            };
+            let shared = Shared {
+                layout,
+                config,
+                vault,
+                settings: Mutex::new(settings),
+                credentials,
+                dialer,
+                calls,
+                agent,
+                manager: RwLock::new(manager),
+                events,
+                disk: tokio::sync::Mutex::new(()),
+                stop: CancellationToken::new(),
+                tasks: TaskTracker::new(),
+            };
+            let node = Self { shared: Arc::new(shared) };
+            node.shared.tasks.spawn(supervisor::run(node.clone()));
+            Ok(node)
+        })
     }
 
     /// The present settings.

@@ -14,6 +14,7 @@ use crate::sandboxes::Sandboxes;
 use crate::view::DeviceView;
 use crate::volumes::Volumes;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use gantry_images::Store;
 use gantry_network::Networks;
 use gantry_runtime::monitor::lease;
@@ -49,28 +50,34 @@ impl std::fmt::Debug for Engine {
 impl Engine {
     /// Opens the engine: reads the records, removes half-made objects, finds running monitors again, records
     /// ends that happened meanwhile, and applies restart policies.
-    pub async fn open(config: EngineConfig, images: Arc<Store>, networks: Arc<Networks>) -> Result<Engine> {
-        crate::devices::find_cgroups()?;
-        let (context, kept) = Context::open(config, images)?;
-        let directory = Arc::new(Directory::new(Arc::clone(&context)));
-        let volumes = Volumes::new(Arc::clone(&context), kept.volumes);
-        let sandboxes = Sandboxes::new(Arc::clone(&context), networks, kept.sandboxes);
-        let processes = Processes::new(Arc::clone(&context), Arc::clone(&directory));
-        let containers = Containers::new(
-            Arc::clone(&context),
-            directory,
-            volumes.clone(),
-            sandboxes.clone(),
-            processes.clone(),
-        );
-        let plugins = ManagedPlugins::open(Arc::clone(&context)).await?;
-        volumes.find(&kept.unreadable).await?;
-        containers.reopen(kept.containers, kept.unreadable).await?;
-        processes.pack_logs();
-        crate::cdi::watch::begin(Arc::clone(&context));
-        let paying = context.config.plugins.debts().begin_paying();
-        tokio::spawn(context.closing.clone().run_until_cancelled_owned(paying));
-        Ok(Engine { containers, processes, volumes, plugins, sandboxes, context })
+    pub fn open(
+        config: EngineConfig,
+        images: Arc<Store>,
+        networks: Arc<Networks>,
+    ) -> BoxFuture<'static, Result<Engine>> {
+        Box::pin(async move {
+            crate::devices::find_cgroups()?;
+            let (context, kept) = Context::open(config, images)?;
+            let directory = Arc::new(Directory::new(Arc::clone(&context)));
+            let volumes = Volumes::new(Arc::clone(&context), kept.volumes);
+            let sandboxes = Sandboxes::new(Arc::clone(&context), networks, kept.sandboxes);
+            let processes = Processes::new(Arc::clone(&context), Arc::clone(&directory));
+            let containers = Containers::new(
+                Arc::clone(&context),
+                directory,
+                volumes.clone(),
+                sandboxes.clone(),
+                processes.clone(),
+            );
+            let plugins = ManagedPlugins::open(Arc::clone(&context)).await?;
+            volumes.find(&kept.unreadable).await?;
+            containers.reopen(kept.containers, kept.unreadable).await?;
+            processes.pack_logs();
+            crate::cdi::watch::begin(Arc::clone(&context));
+            let paying = context.config.plugins.debts().begin_paying();
+            tokio::spawn(context.closing.clone().run_until_cancelled_owned(paying));
+            Ok(Engine { containers, processes, volumes, plugins, sandboxes, context })
+        })
     }
 
     /// Ends the engine's background work, and writes all pending records. All containers keep running.

@@ -4,6 +4,7 @@
 //! network broke, with growing pauses. Credentials go to the registry and to the token server that it names,
 //! and never along with a redirect.
 
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -105,14 +106,16 @@ struct Request<'a> {
 
 impl Client {
     /// A client of the reference's own registry.
-    pub async fn open(
-        reference: &Reference,
+    pub fn open<'a>(
+        reference: &'a Reference,
         access: Access,
         auth: Option<RegistryAuth>,
-        registries: &Arc<Registries>,
-    ) -> Result<Client> {
-        let origin = registries.origin(reference.domain());
-        Client::at(origin, reference, access, auth, registries).await
+        registries: &'a Arc<Registries>,
+    ) -> BoxFuture<'a, Result<Client>> {
+        Box::pin(async move {
+            let origin = registries.origin(reference.domain());
+            Client::at(origin, reference, access, auth, registries).await
+        })
     }
 
     /// A client of a mirror. It gets no credentials, because they are for the registry behind the mirror.
@@ -211,23 +214,25 @@ impl Client {
     }
 
     /// Sends a request, and turns answers other than success into errors. Repeats transient failures.
-    async fn call(&self, request: Request<'_>) -> Result<Answer> {
-        let mut attempt = 0;
-        loop {
-            let result = match self.once(&request).await {
-                Ok(answer) if is_fine(answer.status()) => return Ok(answer),
-                Ok(answer) => Err(self.refusal(&request, answer).await),
-                Err(error) => Err(error),
-            };
-            match result {
-                Err(error) if attempt < error.retries() => {
-                    tracing::debug!(%error, attempt, "registry request is repeated");
-                    pause_after(&error, attempt).await;
-                    attempt += 1;
+    fn call<'a>(&'a self, request: Request<'a>) -> BoxFuture<'a, Result<Answer>> {
+        Box::pin(async move {
+            let mut attempt = 0;
+            loop {
+                let result = match self.once(&request).await {
+                    Ok(answer) if is_fine(answer.status()) => return Ok(answer),
+                    Ok(answer) => Err(self.refusal(&request, answer).await),
+                    Err(error) => Err(error),
+                };
+                match result {
+                    Err(error) if attempt < error.retries() => {
+                        tracing::debug!(%error, attempt, "registry request is repeated");
+                        pause_after(&error, attempt).await;
+                        attempt += 1;
+                    }
+                    other => return other,
                 }
-                other => return other,
             }
-        }
+        })
     }
 
     async fn refusal(&self, request: &Request<'_>, answer: Answer) -> ClientError {

@@ -3,6 +3,7 @@
 //!
 //! Dropping the future ends the pull. Complete parts stay, and the next pull can resume the others.
 
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 
 use gantry_model::digest::{Digest, ImageId};
@@ -77,20 +78,22 @@ pub struct Remote {
 
 impl Store {
     /// Pulls an image. A reference without tag and digest means `latest`.
-    pub async fn pull(
-        self: &Arc<Self>,
-        reference: &Reference,
-        options: &PullOptions,
+    pub fn pull<'a>(
+        self: &'a Arc<Self>,
+        reference: &'a Reference,
+        options: &'a PullOptions,
         progress: Arc<dyn ProgressSink>,
-    ) -> Result<Pulled> {
-        let reference = reference.clone().with_default_tag();
-        // What one mirror has given stays for the next one.
-        let _lease = self.narrow_lease();
-        let text = format!("Pulling from {}", reference.path());
-        progress.report(Progress::Message { id: Some(reference.selector()), text });
-        let pulled = self.pull_from_any(&reference, options, &progress).await?;
-        self.report_end(&pulled, &progress);
-        Ok(pulled.0)
+    ) -> BoxFuture<'a, Result<Pulled>> {
+        Box::pin(async move {
+            let reference = reference.clone().with_default_tag();
+            // What one mirror has given stays for the next one.
+            let _lease = self.narrow_lease();
+            let text = format!("Pulling from {}", reference.path());
+            progress.report(Progress::Message { id: Some(reference.selector()), text });
+            let pulled = self.pull_from_any(&reference, options, &progress).await?;
+            self.report_end(&pulled, &progress);
+            Ok(pulled.0)
+        })
     }
 
     /// Pulls all tags of a repository, one after the other (`docker pull -a`). Stops at the first failure.

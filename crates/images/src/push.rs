@@ -4,6 +4,7 @@
 //! Blobs that the registry has are not sent. Blobs that another repository there is known to have are mounted
 //! from it.
 
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 
 use gantry_model::digest::{Digest, ImageId};
@@ -41,75 +42,80 @@ pub struct Pushed {
 impl Store {
     /// Pushes the images with this name: all its platforms with an index, or only the one for `platform`. A reference
     /// without tag means `latest`.
-    pub async fn push(
-        self: &Arc<Self>,
-        reference: &Reference,
-        platform: Option<&Platform>,
+    pub fn push<'a>(
+        self: &'a Arc<Self>,
+        reference: &'a Reference,
+        platform: Option<&'a Platform>,
         auth: Option<RegistryAuth>,
-        registries: &Arc<Registries>,
+        registries: &'a Arc<Registries>,
         progress: Arc<dyn ProgressSink>,
-    ) -> Result<Pushed> {
-        let reference = reference.clone().with_default_tag();
-        let lease = self.narrow_lease();
-        let name = reference.to_string();
-        let images = match platform {
-            Some(platform) => vec![self.for_platform(&name, platform)?],
-            None => {
-                self.resolve(&name)?;
-                self.catalog.read().images_of(&reference)
+    ) -> BoxFuture<'a, Result<Pushed>> {
+        Box::pin(async move {
+            let reference = reference.clone().with_default_tag();
+            let lease = self.narrow_lease();
+            let name = reference.to_string();
+            let images = match platform {
+                Some(platform) => vec![self.for_platform(&name, platform)?],
+                None => {
+                    self.resolve(&name)?;
+                    self.catalog.read().images_of(&reference)
+                }
+            };
+            lease.claim(images.iter().map(ImageId::digest));
+            let text = format!("The push refers to repository [{}]", reference.name());
+            progress.report(Progress::Message { id: None, text });
+            let mut packed = Vec::new();
+            for image in &images {
+                packed.push((*image, self.packed(*image).await?));
             }
-        };
-        lease.claim(images.iter().map(ImageId::digest));
-        let text = format!("The push refers to repository [{}]", reference.name());
-        progress.report(Progress::Message { id: None, text });
-        let mut packed = Vec::new();
-        for image in &images {
-            packed.push((*image, self.packed(*image).await?));
-        }
-        let client = Arc::new(Client::open(&reference, Access::Push, auth, registries).await?);
-        for (image, (record, manifest)) in &packed {
-            self.push_blobs(&client, &reference, record, image.digest(), &progress).await?;
-            if images.len() > 1 {
-                let selector = record.manifest.digest.to_string();
-                client.put_manifest(&selector, &record.manifest.media_type, manifest).await?;
-            }
-        }
-        let blobs: Vec<Digest> = packed
-            .iter()
-            .flat_map(|(_, (record, _))| &record.layers)
-            .map(|layer| layer.blob.digest)
-            .collect();
-        let (media_type, document) = match packed.as_slice() {
-            [(_, (record, manifest))] => (record.manifest.media_type.as_str(), manifest.clone()),
-            _ => (OCI_INDEX, self.index_of(packed.iter().map(|(id, (record, _))| (id, record)), Vec::new())?),
-        };
-        let selector = reference.selector();
-        client.put_manifest(&selector, media_type, &document).await?;
-        let (digest, size) = (self.content.put(&document)?, document.len() as u64);
-        self.catalog.change_loosely(SOON, |state| {
-            let mut changes = source_changes(state, &blobs, &reference.name());
-            if images.iter().all(|image| state.images.contains_key(&image.digest())) {
-                changes.extend(lead(state, &reference.with_digest(digest), &images));
-            }
-            for (id, known) in images.iter().filter_map(|id| state.images.get_key_value(&id.digest())) {
-                let mut record = Box::new(known.clone());
-                if record.remote.insert(reference.familiar()) {
-                    changes.push(Change::PutImage(*id, record));
+            let client = Arc::new(Client::open(&reference, Access::Push, auth, registries).await?);
+            for (image, (record, manifest)) in &packed {
+                self.push_blobs(&client, &reference, record, image.digest(), &progress).await?;
+                if images.len() > 1 {
+                    let selector = record.manifest.digest.to_string();
+                    client.put_manifest(&selector, &record.manifest.media_type, manifest).await?;
                 }
             }
-            Ok::<_, Error>((changes, ()))
-        })?;
-        let text = format!("{selector}: digest: {digest} size: {size}");
-        progress.report(Progress::Message { id: None, text });
-        let mut unstated = None;
-        for (image, (record, _)) in &packed {
-            let sent = self.push_statements(&client, &reference, image, record).await;
-            unstated = unstated.or(sent.err().map(|error| {
-                let why = gantry_model::error::chain(&error);
-                format!("The image is pushed, but not what is stated about it (provenance, SBOM): {why}")
-            }));
-        }
-        Ok(Pushed { digest, size, tag: reference.tag().map(str::to_owned), unstated })
+            let blobs: Vec<Digest> = packed
+                .iter()
+                .flat_map(|(_, (record, _))| &record.layers)
+                .map(|layer| layer.blob.digest)
+                .collect();
+            let (media_type, document) = match packed.as_slice() {
+                [(_, (record, manifest))] => (record.manifest.media_type.as_str(), manifest.clone()),
+                _ => (
+                    OCI_INDEX,
+                    self.index_of(packed.iter().map(|(id, (record, _))| (id, record)), Vec::new())?,
+                ),
+            };
+            let selector = reference.selector();
+            client.put_manifest(&selector, media_type, &document).await?;
+            let (digest, size) = (self.content.put(&document)?, document.len() as u64);
+            self.catalog.change_loosely(SOON, |state| {
+                let mut changes = source_changes(state, &blobs, &reference.name());
+                if images.iter().all(|image| state.images.contains_key(&image.digest())) {
+                    changes.extend(lead(state, &reference.with_digest(digest), &images));
+                }
+                for (id, known) in images.iter().filter_map(|id| state.images.get_key_value(&id.digest())) {
+                    let mut record = Box::new(known.clone());
+                    if record.remote.insert(reference.familiar()) {
+                        changes.push(Change::PutImage(*id, record));
+                    }
+                }
+                Ok::<_, Error>((changes, ()))
+            })?;
+            let text = format!("{selector}: digest: {digest} size: {size}");
+            progress.report(Progress::Message { id: None, text });
+            let mut unstated = None;
+            for (image, (record, _)) in &packed {
+                let sent = self.push_statements(&client, &reference, image, record).await;
+                unstated = unstated.or(sent.err().map(|error| {
+                    let why = gantry_model::error::chain(&error);
+                    format!("The image is pushed, but not what is stated about it (provenance, SBOM): {why}")
+                }));
+            }
+            Ok(Pushed { digest, size, tag: reference.tag().map(str::to_owned), unstated })
+        })
     }
 
     /// The record and the manifest of an image, all of whose layers have blobs now.

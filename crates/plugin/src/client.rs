@@ -4,6 +4,7 @@ use crate::address::{Address, Connection};
 use crate::error::{Error, Failure, Result};
 use crate::kind::Kind;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use gantry_linux::root::{Root, RootError};
 use gantry_model::json;
 use http::{Request, Response, StatusCode, header};
@@ -188,14 +189,20 @@ impl Plugin {
         Error::Call { plugin: self.name.to_string(), method: method.to_owned(), source }
     }
 
-    async fn exchange(&self, method: &str, body: Vec<u8>) -> Result<(StatusCode, Bytes), Failure> {
-        let permit = self.room.as_deref().map(Semaphore::try_acquire).transpose();
-        let _permit = permit
-            .map_err(|_| self.unreachable(std::io::Error::other("too many calls wait for its answer")))?;
-        let (began, connection) = (Instant::now(), self.connect_in_time().await?);
-        let left = self.patience.saturating_sub(began.elapsed());
-        let answer = tokio::time::timeout(left, post(connection, method, body)).await;
-        answer.map_err(|_| Failure::Silent(self.patience))?
+    fn exchange<'a>(
+        &'a self,
+        method: &'a str,
+        body: Vec<u8>,
+    ) -> BoxFuture<'a, Result<(StatusCode, Bytes), Failure>> {
+        Box::pin(async move {
+            let permit = self.room.as_deref().map(Semaphore::try_acquire).transpose();
+            let _permit = permit
+                .map_err(|_| self.unreachable(std::io::Error::other("too many calls wait for its answer")))?;
+            let (began, connection) = (Instant::now(), self.connect_in_time().await?);
+            let left = self.patience.saturating_sub(began.elapsed());
+            let answer = tokio::time::timeout(left, post(connection, method, body)).await;
+            answer.map_err(|_| Failure::Silent(self.patience))?
+        })
     }
 
     fn unreachable(&self, source: std::io::Error) -> Failure {

@@ -6,6 +6,7 @@ use crate::discovery::{self, Sighting};
 use crate::error::{Error, Failure, Result};
 use crate::kind::Kind;
 use crate::ledger::Ledger;
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -106,8 +107,8 @@ impl Plugins {
     }
 
     /// The plug-in of a kind with this name. One that is not managed is activated first.
-    pub async fn find(&self, kind: Kind, name: &str) -> Result<Plugin> {
-        self.find_within(kind, name, self.inner.config.patience).await
+    pub fn find<'a>(&'a self, kind: Kind, name: &'a str) -> BoxFuture<'a, Result<Plugin>> {
+        Box::pin(async move { self.find_within(kind, name, self.inner.config.patience).await })
     }
 
     async fn find_within(&self, kind: Kind, name: &str, patience: Duration) -> Result<Plugin> {

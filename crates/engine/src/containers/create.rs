@@ -12,6 +12,7 @@ use crate::log_driver;
 use crate::record::{Record, Rootfs};
 use crate::request::{CreateRequest, Created, InjectedFile};
 use crate::spec::{self, limits};
+use futures_util::future::BoxFuture;
 use gantry_model::container::{
     ContainerMount, IpcMode, MountSource, NetworkMode, PidMode, Program, Resources, Spec, VolumesFrom,
     check_name,
@@ -31,12 +32,14 @@ pub(super) const DISK_LIMIT: &str = "--storage-opt size";
 
 impl Containers {
     /// Creates a container. It is durable when this returns.
-    pub async fn create(&self, request: CreateRequest) -> Result<Created> {
-        let this = self.clone();
-        // A client that disconnects must not leave a half-made container.
-        tokio::spawn(async move { this.create_whole(request).await })
-            .await
-            .map_err(|_| Error::Cancelled("creating a container"))?
+    pub fn create(&self, request: CreateRequest) -> BoxFuture<'_, Result<Created>> {
+        Box::pin(async move {
+            let this = self.clone();
+            // A client that disconnects must not leave a half-made container.
+            tokio::spawn(async move { this.create_whole(request).await })
+                .await
+                .map_err(|_| Error::Cancelled("creating a container"))?
+        })
     }
 
     async fn create_whole(&self, request: CreateRequest) -> Result<Created> {

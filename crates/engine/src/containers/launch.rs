@@ -17,6 +17,7 @@ use crate::monitor::{self, NamedSocket, Spawned};
 use crate::record::{LogChoice, Record};
 use crate::run::{self, Launched};
 use crate::spec::{self, Surroundings};
+use futures_util::future::BoxFuture;
 use gantry_model::container::IpcMode;
 use gantry_runtime::monitor::{Failure, LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, Report};
 use gantry_runtime::oci;
@@ -41,10 +42,12 @@ struct Prepared {
 
 impl Containers {
     /// Starts the process of a container that does not run. The caller must hold the operation lock.
-    pub(super) async fn launch(&self, container: &Arc<Container>) -> Result<Launched> {
-        // This may wait for a receiver, which must not hold up other starts.
-        let queue = self.processes.begin_forwarding(container).await?;
-        self.context.starts.take(self.launch_now(container, queue)).await
+    pub(super) fn launch<'a>(&'a self, container: &'a Arc<Container>) -> BoxFuture<'a, Result<Launched>> {
+        Box::pin(async move {
+            // This may wait for a receiver, which must not hold up other starts.
+            let queue = self.processes.begin_forwarding(container).await?;
+            self.context.starts.take(self.launch_now(container, queue)).await
+        })
     }
 
     async fn launch_now(&self, container: &Arc<Container>, queue: Option<QueueConfig>) -> Result<Launched> {

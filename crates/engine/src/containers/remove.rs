@@ -14,6 +14,7 @@ use crate::request::{Filters, Pruned, RemoveOptions, Size};
 use crate::run::Run;
 use crate::signal;
 use crate::view::ContainerView;
+use futures_util::future::BoxFuture;
 use gantry_model::container::ContainerStatus;
 use gantry_model::container::MountSource as Source;
 use gantry_model::id::ContainerId;
@@ -106,53 +107,60 @@ impl Containers {
     }
 
     /// The same. Its image and its volumes count as used at this time.
-    async fn erase(&self, container: &Arc<Container>, options: RemoveOptions, used: Timestamp) -> Result<()> {
-        if container.life.borrow().removed {
-            return Ok(());
-        }
-        if container.status() == ContainerStatus::Restarting && !options.force {
-            return Err(Error::StillRunning { name: container.name(), status: "restarting" });
-        }
-        container.call_off_restart();
-        container.step(Step::Remove, "remove")?;
-        let anonymous = anonymous_volumes(container);
-        if !options.volumes {
-            anonymous.iter().for_each(|volume| self.volumes.disown(volume, used));
-        }
-        if let Err(error) = self.context.records.remove(Table::Containers, container.id.as_str()).await {
-            let _ = container.step(Step::RemoveFailed, "remove");
-            return Err(error);
-        }
-        // The container no longer exists from here on. The next opening of the engine removes any files that
-        // are left.
-        self.directory.forget(container);
-        self.volumes.note_release(container.id.as_str(), used);
-        self.volumes.release(container.id.as_str());
-        {
-            let record = container.record();
-            self.departed().remember(&record.name, &record.addresses);
-        }
-        self.detach_foreign(container).await;
-        self.leave_berth(container).await;
-        self.processes.forget_all(container);
-        if let Err(error) = self.remove_parts(container, used).await {
-            tracing::warn!(
-                container = container.id.short(),
-                error = error.whole(),
-                "remove files of a container"
-            );
-        }
-        if options.volumes {
-            self.remove_anonymous_volumes(anonymous).await;
-        }
-        container.drop_pending();
-        self.directory.event(container, "destroy", &[]);
-        container.life.send_modify(|life| {
-            life.removed = true;
-            life.running = false;
-            life.restarting = false;
-        });
-        Ok(())
+    fn erase<'a>(
+        &'a self,
+        container: &'a Arc<Container>,
+        options: RemoveOptions,
+        used: Timestamp,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            if container.life.borrow().removed {
+                return Ok(());
+            }
+            if container.status() == ContainerStatus::Restarting && !options.force {
+                return Err(Error::StillRunning { name: container.name(), status: "restarting" });
+            }
+            container.call_off_restart();
+            container.step(Step::Remove, "remove")?;
+            let anonymous = anonymous_volumes(container);
+            if !options.volumes {
+                anonymous.iter().for_each(|volume| self.volumes.disown(volume, used));
+            }
+            if let Err(error) = self.context.records.remove(Table::Containers, container.id.as_str()).await {
+                let _ = container.step(Step::RemoveFailed, "remove");
+                return Err(error);
+            }
+            // The container no longer exists from here on. The next opening of the engine removes any files that
+            // are left.
+            self.directory.forget(container);
+            self.volumes.note_release(container.id.as_str(), used);
+            self.volumes.release(container.id.as_str());
+            {
+                let record = container.record();
+                self.departed().remember(&record.name, &record.addresses);
+            }
+            self.detach_foreign(container).await;
+            self.leave_berth(container).await;
+            self.processes.forget_all(container);
+            if let Err(error) = self.remove_parts(container, used).await {
+                tracing::warn!(
+                    container = container.id.short(),
+                    error = error.whole(),
+                    "remove files of a container"
+                );
+            }
+            if options.volumes {
+                self.remove_anonymous_volumes(anonymous).await;
+            }
+            container.drop_pending();
+            self.directory.event(container, "destroy", &[]);
+            container.life.send_modify(|life| {
+                life.removed = true;
+                life.running = false;
+                life.restarting = false;
+            });
+            Ok(())
+        })
     }
 
     async fn remove_parts(&self, container: &Container, used: Timestamp) -> Result<()> {

@@ -9,6 +9,7 @@ use crate::monitor::{Client, ClientOptions, DEFAULT_DETACH_KEYS, Ends, Joining};
 use crate::record::LogChoice;
 use crate::request::{AttachOptions, Attachment, Flow, Frame, LogLine, LogOptions};
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use gantry_model::container::ContainerStatus;
 use std::sync::{Arc, PoisonError};
 use tokio_stream::wrappers::ReceiverStream;
@@ -97,45 +98,53 @@ impl Processes {
     }
 
     /// Reads a container's log. With `follow`, continues until the present run ends.
-    pub async fn logs(&self, reference: &str, mut options: LogOptions) -> Result<Flow<LogLine>> {
-        let container = self.directory.find(reference)?;
-        let choice = container.record().log.clone();
-        let LogChoice::JsonFile { max_file, .. } = choice else {
-            return self.logs_of_plugin(&container, options).await;
-        };
-        let mut life = container.life.subscribe();
-        let seen: Life = life.borrow_and_update().clone();
-        let created = !seen.running && !seen.restarting && container.status() == ContainerStatus::Created;
-        options.follow &= seen.running || seen.restarting || created;
-        let log = Log {
-            path: self.context.log_path(&container.id),
-            max_file,
-            monitor: options.follow.then(|| self.context.run_folder(container.id.as_str())),
-        };
-        let closing = self.context.closing.clone();
-        let begun = {
-            let mut life = life.clone();
-            async move { life.wait_for(|now| now.removed || now.running || now.exits > seen.exits).await.is_ok() }
-        };
-        let ended = async move {
-            let over = |now: &Life| now.removed || now.exits > seen.exits || !(now.running || created);
-            tokio::select! {
-                _ = life.wait_for(over) => End::Over,
-                () = closing.cancelled() => End::Closing,
-            }
-        };
-        // The existing files are opened before the answer. So if the container is removed now, they can still
-        // be read to their end.
-        let reader = if options.follow && created { None } else { Some(log.open(&options).await?) };
-        let lines = logs::stream(options.clone(), ended, async move {
-            match reader {
-                Some(reader) => Ok(reader),
-                None => {
-                    begun.await;
-                    log.open(&options).await
+    pub fn logs<'a>(
+        &'a self,
+        reference: &'a str,
+        mut options: LogOptions,
+    ) -> BoxFuture<'a, Result<Flow<LogLine>>> {
+        Box::pin(async move {
+            let container = self.directory.find(reference)?;
+            let choice = container.record().log.clone();
+            let LogChoice::JsonFile { max_file, .. } = choice else {
+                return self.logs_of_plugin(&container, options).await;
+            };
+            let mut life = container.life.subscribe();
+            let seen: Life = life.borrow_and_update().clone();
+            let created = !seen.running && !seen.restarting && container.status() == ContainerStatus::Created;
+            options.follow &= seen.running || seen.restarting || created;
+            let log = Log {
+                path: self.context.log_path(&container.id),
+                max_file,
+                monitor: options.follow.then(|| self.context.run_folder(container.id.as_str())),
+            };
+            let closing = self.context.closing.clone();
+            let begun = {
+                let mut life = life.clone();
+                async move {
+                    life.wait_for(|now| now.removed || now.running || now.exits > seen.exits).await.is_ok()
                 }
-            }
-        });
-        Ok(Box::pin(ReceiverStream::new(lines).flat_map(futures_util::stream::iter)))
+            };
+            let ended = async move {
+                let over = |now: &Life| now.removed || now.exits > seen.exits || !(now.running || created);
+                tokio::select! {
+                    _ = life.wait_for(over) => End::Over,
+                    () = closing.cancelled() => End::Closing,
+                }
+            };
+            // The existing files are opened before the answer. So if the container is removed now, they can still
+            // be read to their end.
+            let reader = if options.follow && created { None } else { Some(log.open(&options).await?) };
+            let lines = logs::stream(options.clone(), ended, async move {
+                match reader {
+                    Some(reader) => Ok(reader),
+                    None => {
+                        begun.await;
+                        log.open(&options).await
+                    }
+                }
+            });
+            Ok(Box::pin(ReceiverStream::new(lines).flat_map(futures_util::stream::iter)))
+        })
     }
 }

@@ -1,5 +1,6 @@
 //! Requests to registries over HTTP/1.1, with time limits and with errors that say what broke.
 
+use futures_util::future::BoxFuture;
 use std::error::Error as StdError;
 use std::fs::File;
 use std::io;
@@ -124,53 +125,57 @@ impl Transport {
         }
     }
 
-    pub async fn send(
-        &self,
-        method: &Method,
-        url: &str,
+    pub fn send<'a>(
+        &'a self,
+        method: &'a Method,
+        url: &'a str,
         headers: HeaderMap,
-        body: &Upload,
-    ) -> Result<Answer> {
-        let broken = |source: Box<dyn StdError + Send + Sync>| ClientError::Broken {
-            method: method.clone(),
-            url: shown(url),
-            source,
-        };
-        let uri: Uri = url.parse().map_err(|_| ClientError::Protocol {
-            url: shown(url),
-            what: "the address is not valid".to_owned(),
-        })?;
-        let authority = uri.authority().map_or("", |authority| authority.as_str());
-        let host = authority.rsplit('@').next().unwrap_or_default().to_owned();
-        let proxy = self.connector.plain_proxy(&uri);
-        let mut request = Request::new(body.body().map_err(|error| broken(error.into()))?);
-        *request.method_mut() = method.clone();
-        *request.uri_mut() = uri;
-        *request.headers_mut() = headers;
-        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static("gantry"));
-        if let Ok(value) = HeaderValue::from_str(&host) {
-            request.headers_mut().insert(HOST, value);
-        }
-        if let Some(value) = proxy {
-            request.headers_mut().insert(PROXY_AUTHORIZATION, value);
-        }
-        let answer = self.client.request(request);
-        let answer = match body {
-            Upload::File { sent, .. } | Upload::Stream { sent, .. } => {
-                while_moving(self.patience.upload, sent.subscribe(), answer).await
+        body: &'a Upload,
+    ) -> BoxFuture<'a, Result<Answer>> {
+        Box::pin(async move {
+            let broken = |source: Box<dyn StdError + Send + Sync>| ClientError::Broken {
+                method: method.clone(),
+                url: shown(url),
+                source,
+            };
+            let uri: Uri = url.parse().map_err(|_| ClientError::Protocol {
+                url: shown(url),
+                what: "the address is not valid".to_owned(),
+            })?;
+            let authority = uri.authority().map_or("", |authority| authority.as_str());
+            let host = authority.rsplit('@').next().unwrap_or_default().to_owned();
+            let proxy = self.connector.plain_proxy(&uri);
+            let mut request = Request::new(body.body().map_err(|error| broken(error.into()))?);
+            *request.method_mut() = method.clone();
+            *request.uri_mut() = uri;
+            *request.headers_mut() = headers;
+            request.headers_mut().insert(USER_AGENT, HeaderValue::from_static("gantry"));
+            if let Ok(value) = HeaderValue::from_str(&host) {
+                request.headers_mut().insert(HOST, value);
             }
-            _ => tokio::time::timeout(self.patience.answer, answer).await.map_err(|_| self.patience.answer),
-        };
-        let silent = |limit| ClientError::Silent {
-            method: method.clone(),
-            url: shown(url),
-            seconds: whole_seconds(limit),
-        };
-        answer.map_err(silent)?.map_err(|error| {
-            match cause_of(&error).or_else(|| self.connector.late_refusal()) {
-                Some(source) => ClientError::Connect { host, source },
-                None => broken(error.into()),
+            if let Some(value) = proxy {
+                request.headers_mut().insert(PROXY_AUTHORIZATION, value);
             }
+            let answer = self.client.request(request);
+            let answer = match body {
+                Upload::File { sent, .. } | Upload::Stream { sent, .. } => {
+                    while_moving(self.patience.upload, sent.subscribe(), answer).await
+                }
+                _ => {
+                    tokio::time::timeout(self.patience.answer, answer).await.map_err(|_| self.patience.answer)
+                }
+            };
+            let silent = |limit| ClientError::Silent {
+                method: method.clone(),
+                url: shown(url),
+                seconds: whole_seconds(limit),
+            };
+            answer.map_err(silent)?.map_err(|error| {
+                match cause_of(&error).or_else(|| self.connector.late_refusal()) {
+                    Some(source) => ClientError::Connect { host, source },
+                    None => broken(error.into()),
+                }
+            })
         })
     }
 }
