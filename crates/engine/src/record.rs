@@ -12,7 +12,7 @@ use crate::view::{Confinement, StateView};
 use format::FormatError;
 use gantry_database::Database;
 use gantry_model::container::{BoundAddress, ContainerMount, Port, Spec};
-use gantry_model::endpoint::Membership;
+use gantry_model::endpoint::Memberships;
 use gantry_model::id::ContainerId;
 use jiff::Timestamp;
 use redb::{ReadableTable, TableDefinition};
@@ -41,7 +41,7 @@ pub(crate) struct Record {
     pub platform: String,
     pub spec: Spec,
     /// Its networks, by name.
-    pub networks: BTreeMap<String, Membership>,
+    pub networks: Memberships,
     /// Published ports while it runs.
     #[serde(default)]
     pub ports: BTreeMap<Port, Vec<BoundAddress>>,
@@ -200,7 +200,7 @@ pub(crate) enum Table {
 }
 
 /// Cache size of the database in bytes. Everything is read once, and after that only written.
-const CACHE: usize = 4 * 1024 * 1024;
+const CACHE: usize = 1 << 20;
 
 const CONTAINERS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("containers");
 const VOLUMES: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("volumes");

@@ -1,7 +1,7 @@
 //! The engine's view of a container at one moment: its specification, state, names, mounts and networks.
 
 use gantry_model::container::{BoundAddress, ContainerStatus, Port, Spec};
-use gantry_model::endpoint::Membership;
+use gantry_model::endpoint::Memberships;
 use gantry_model::id::ContainerId;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -214,7 +214,7 @@ pub struct NetworkView {
     /// Ports with the host addresses on which they are published now. Ports that are only exposed have none.
     pub ports: BTreeMap<Port, Vec<BoundAddress>>,
     /// The membership in each network, by network name.
-    pub networks: BTreeMap<String, Membership>,
+    pub networks: Memberships,
 }
 
 impl ContainerView {

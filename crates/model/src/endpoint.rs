@@ -77,6 +77,9 @@ impl Endpoint {
     }
 }
 
+/// The networks of a container, by name. Most have one, and a map keeps room for eleven values, so these are boxed.
+pub type Memberships = BTreeMap<String, Box<Membership>>;
+
 /// The membership of a container in a network, whether it runs or not.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

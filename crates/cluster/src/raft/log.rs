@@ -48,7 +48,7 @@ const ONE_CALL: usize = 1 << 20;
 const SPACIOUS: u64 = 32 << 20;
 
 /// The file is read only when it is opened. redb would keep up to a gigabyte of it.
-const CACHE: usize = 4 << 20;
+const CACHE: usize = 1 << 20;
 
 /// The log.
 #[derive(Clone)]

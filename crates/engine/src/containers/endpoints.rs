@@ -5,7 +5,7 @@ use crate::error::{Error, Result, parameter};
 use crate::record::Record;
 use crate::sandboxes::error;
 use gantry_model::container::{BoundAddress, HostAddress, HostPort, NetworkMode, Port, Spec};
-use gantry_model::endpoint::{Endpoint, EndpointSpec, Membership};
+use gantry_model::endpoint::{Endpoint, EndpointSpec, Membership, Memberships};
 use gantry_model::overlay::Transport;
 use gantry_network::{Attachment, DnsSettings, PortSpec, Sandbox, options};
 use std::collections::BTreeMap;
@@ -20,13 +20,13 @@ pub(crate) fn memberships(
     asked: &BTreeMap<String, EndpointSpec>,
     mac: &str,
     canonical: impl Fn(&str) -> Option<(String, String)>,
-) -> Result<BTreeMap<String, Membership>> {
+) -> Result<Memberships> {
     let named =
         |reference: &str| canonical(reference).unwrap_or_else(|| (reference.to_owned(), String::new()));
     let mut all = BTreeMap::new();
     for (reference, wanted) in asked {
         let (name, network_id) = named(reference);
-        all.insert(name, Membership { network_id, wanted: wanted.clone(), endpoint: None });
+        all.insert(name, Box::new(Membership { network_id, wanted: wanted.clone(), endpoint: None }));
     }
     if is_shared(first) {
         if !all.is_empty() {
@@ -109,10 +109,7 @@ pub(crate) fn check(network: &str, membership: &Membership) -> Result<()> {
 }
 
 /// Settings of networks that have no effect, as sentences for the user.
-pub(crate) fn warnings(
-    memberships: &BTreeMap<String, Membership>,
-    networks: &gantry_network::Networks,
-) -> Vec<String> {
+pub(crate) fn warnings(memberships: &Memberships, networks: &gantry_network::Networks) -> Vec<String> {
     let mut all = Vec::new();
     for (network, membership) in memberships {
         let wanted = &membership.wanted;
@@ -197,7 +194,7 @@ pub(crate) fn attachment(name: &str, membership: &Membership) -> Result<Attachme
 
 /// Moves a container's links to the network that they apply to. Links in the default bridge network stay in
 /// the specification (`links`).
-pub(crate) fn place_links(spec: &Spec, memberships: &mut BTreeMap<String, Membership>) -> Result<()> {
+pub(crate) fn place_links(spec: &Spec, memberships: &mut Memberships) -> Result<()> {
     if spec.links.is_empty() {
         return Ok(());
     }
@@ -230,9 +227,9 @@ fn conflicting_links(what: &str) -> Error {
 }
 
 /// Stores an endpoint of a container under the network's name. The user may have named the network by its id.
-pub(crate) fn keep_endpoint(memberships: &mut BTreeMap<String, Membership>, endpoint: &Endpoint) {
-    let fits = |(name, membership): &(&String, &Membership)| belongs(name, membership, endpoint);
-    let key = memberships.iter().find(fits).map(|(name, _)| name.clone());
+pub(crate) fn keep_endpoint(memberships: &mut Memberships, endpoint: &Endpoint) {
+    let key =
+        memberships.iter().find(|(name, one)| belongs(name, one, endpoint)).map(|(name, _)| name.clone());
     let mut membership = key.and_then(|key| memberships.remove(&key)).unwrap_or_default();
     membership.network_id.clone_from(&endpoint.network_id);
     membership.endpoint = Some(endpoint.clone());

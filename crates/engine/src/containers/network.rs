@@ -296,7 +296,7 @@ impl Containers {
         let membership = Membership { network_id, wanted, endpoint: None };
         check(&name, &membership)?;
         // The response has no field for a warning, so this is an error.
-        let asked = [(name.clone(), membership.clone())].into();
+        let asked = [(name.clone(), Box::new(membership.clone()))].into();
         if let Some(warning) = warnings(&asked, self.sandboxes.networks()).into_iter().next() {
             return Err(parameter(warning));
         }
@@ -315,13 +315,13 @@ impl Containers {
             let (endpoint, sandbox) = self.sandboxes.connect(container.id.as_str(), place).await?;
             {
                 let mut record = container.record();
-                record.networks.insert(endpoint.network_name.clone(), membership);
+                record.networks.insert(endpoint.network_name.clone(), Box::new(membership));
                 keep_sandbox(&mut record, &sandbox);
             }
             self.write_texts(&container, &sandbox.resolv_conf, &sandbox.hosts)?;
             self.network_event("connect", &endpoint, &container);
         } else {
-            container.record().networks.insert(name, membership);
+            container.record().networks.insert(name, Box::new(membership));
         }
         self.directory.save(&container).await
     }
@@ -337,11 +337,14 @@ impl Containers {
         let found = {
             let record = container.record();
             check_is_alone(&record)?;
-            let fits = |(name, one): &(&String, &Membership)| {
-                name.as_str() == network
-                    || (!one.network_id.is_empty() && one.network_id.starts_with(network))
+            let fits = |name: &str, one: &Membership| {
+                name == network || (!one.network_id.is_empty() && one.network_id.starts_with(network))
             };
-            record.networks.iter().find(fits).map(|(name, one)| (name.clone(), one.clone()))
+            record
+                .networks
+                .iter()
+                .find(|(name, one)| fits(name, one))
+                .map(|(name, one)| (name.clone(), one.clone()))
         };
         let Some((name, membership)) = found else {
             return Err(Error::Forbidden(format!(
@@ -427,7 +430,8 @@ fn in_order(record: &Record) -> Vec<(&String, &Membership)> {
         NetworkMode::Named(name) => name.as_str(),
         _ => "",
     };
-    let mut all: Vec<(&String, &Membership)> = record.networks.iter().collect();
+    let mut all: Vec<(&String, &Membership)> =
+        record.networks.iter().map(|(name, one)| (name, &**one)).collect();
     let is_main = |(name, one): &(&String, &Membership)| name.as_str() == main || one.network_id == main;
     all.sort_by_key(|entry| (!is_main(entry), Reverse(entry.1.wanted.priority)));
     all
