@@ -38,9 +38,7 @@ pub fn reachable(listen: SocketAddr) -> SocketAddr {
 /// The address that other nodes get.
 pub fn advertise(text: &str, listen: SocketAddr, peer: Option<&str>) -> Result<SocketAddr> {
     if !text.is_empty() {
-        let bare = text.trim_start_matches('[').trim_end_matches(']');
-        let address =
-            bare.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, listen.port())).ok().or_else(|| parse(text));
+        let address = ip(text).map(|ip| SocketAddr::new(ip, listen.port())).or_else(|| parse(text));
         let address = address.ok_or_else(|| {
             Error::invalid(format!("advertise address must be a non-zero IP address or network interface (with optional port number), not {text:?}"))
         })?;
@@ -65,8 +63,8 @@ pub fn data_path(text: &str, advertise: SocketAddr) -> Result<String> {
     if text.is_empty() {
         return Ok(advertise.ip().to_string());
     }
-    match text.parse::<IpAddr>() {
-        Ok(ip) if !ip.is_unspecified() => Ok(ip.to_string()),
+    match ip(text) {
+        Some(ip) if !ip.is_unspecified() => Ok(ip.to_string()),
         _ => Err(Error::invalid(format!("data path address must be a non-zero IP, not {text:?}"))),
     }
 }
@@ -76,8 +74,8 @@ pub fn remote(text: &str) -> String {
     if text.parse::<SocketAddr>().is_ok() {
         return text.to_owned();
     }
-    match text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
-        Ok(IpAddr::V6(ip)) => format!("[{ip}]:{DEFAULT_PORT}"),
+    match ip(text) {
+        Some(IpAddr::V6(ip)) => format!("[{ip}]:{DEFAULT_PORT}"),
         _ if text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) => text.to_owned(),
         _ => format!("{text}:{DEFAULT_PORT}"),
     }
@@ -88,10 +86,13 @@ pub fn host(addr: &str) -> &str {
     addr.rsplit_once(':').map_or(addr, |(host, _)| host.trim_start_matches('[').trim_end_matches(']'))
 }
 
+/// An address without a port. One of IPv6 may have its brackets.
+fn ip(text: &str) -> Option<IpAddr> {
+    text.trim_start_matches('[').trim_end_matches(']').parse().ok()
+}
+
 fn parse(text: &str) -> Option<SocketAddr> {
-    text.parse::<SocketAddr>()
-        .ok()
-        .or_else(|| text.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, DEFAULT_PORT)))
+    text.parse::<SocketAddr>().ok().or_else(|| ip(text).map(|ip| SocketAddr::new(ip, DEFAULT_PORT)))
 }
 
 /// The source address that the kernel selects for a peer. Connecting a UDP socket sends nothing.

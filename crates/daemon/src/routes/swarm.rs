@@ -13,7 +13,7 @@ use gantry_model::swarm::{Cluster as ClusterObject, JoinTokens, SwarmSpec};
 use gantry_rights::{Act, Kind, Verb};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// The endpoints.
@@ -92,7 +92,12 @@ fn availability(word: Option<Word>) -> Result<Availability, ApiError> {
 /// Replaces the name of an interface with its address: `eth0`, `eth0:2377`.
 pub(super) fn resolve(text: &str) -> Result<String, ApiError> {
     let (name, port) = match text.rsplit_once(':') {
-        Some((name, port)) if port.parse::<u16>().is_ok() && !name.contains(':') => (name, Some(port)),
+        Some((name, port))
+            if !name.contains(':')
+                && let Ok(port) = port.parse() =>
+        {
+            (name, Some(port))
+        }
         _ => (text, None),
     };
     if name.is_empty() || name.parse::<IpAddr>().is_ok() || text.starts_with('[') {
@@ -101,7 +106,7 @@ pub(super) fn resolve(text: &str) -> Result<String, ApiError> {
     let address = crate::cluster::interface_address(name).ok_or_else(|| {
         ApiError::bad_request(format!("{text:?} is neither an IP address nor an interface with one"))
     })?;
-    Ok(port.map_or_else(|| address.to_string(), |port| format!("{address}:{port}")))
+    Ok(port.map_or_else(|| address.to_string(), |port| SocketAddr::new(address, port).to_string()))
 }
 
 /// The address that the client names, else the daemon's default.
