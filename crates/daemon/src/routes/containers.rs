@@ -114,6 +114,7 @@ async fn create(
         return Err(ApiError::bad_request("config cannot be empty in order to create a container"));
     }
     for_older_clients(&call, &mut body)?;
+    choose_network(&mut body);
     let mut warnings = ignored;
     if !body.host_config.cgroup.is_empty() {
         warnings.push("Cgroup has no effect: use CgroupParent".to_owned());
@@ -136,6 +137,20 @@ async fn create(
     let warnings = created.warnings.into_iter().chain(warnings).collect();
     let answer = CreateResponse { id: created.id.to_string(), warnings };
     stream::with_status(StatusCode::CREATED, &answer)
+}
+
+/// A container that names its networks only as endpoints is in these alone, unless it has links. The default network would lead out of an internal one.
+fn choose_network(body: &mut CreateBody) {
+    let (mode, endpoints) = (&mut body.host_config.network_mode, &body.networking_config.endpoints_config);
+    let is_mode =
+        |name: &String| matches!(name.as_str(), "default" | "bridge" | "host") || name.contains(':');
+    if matches!(mode.as_str(), "" | "default")
+        && body.host_config.links.is_empty()
+        && !endpoints.keys().any(is_mode)
+        && let Some(first) = endpoints.keys().next()
+    {
+        mode.clone_from(first);
+    }
 }
 
 /// Gives fields the meaning that they had in older versions of the API.

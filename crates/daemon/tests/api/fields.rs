@@ -68,6 +68,32 @@ fn fields_of_containers_act_or_are_told() {
 }
 
 #[test]
+fn a_container_with_endpoints_and_no_mode_is_not_in_the_default_network() {
+    let daemon = TestDaemon::start("fields-mode");
+    daemon.import_busybox();
+    assert_eq!(
+        daemon.call("POST", "/networks/create", r#"{"Name": "closed", "Internal": true}"#).status,
+        201
+    );
+    for (name, endpoints, networks) in [
+        ("one", json!({"closed": {}}), &["closed"][..]),
+        ("two", json!({"closed": {}, "bridge": {}}), &["bridge", "closed"]),
+    ] {
+        let body =
+            json!({"Image": "busybox", "Cmd": ["true"], "NetworkingConfig": {"EndpointsConfig": endpoints}});
+        assert_eq!(
+            daemon.call("POST", &format!("/containers/create?name={name}"), &body.to_string()).status,
+            201
+        );
+        let found = read(&daemon.call("GET", &format!("/containers/{name}/json"), ""));
+        assert_eq!(
+            Vec::from_iter(found["NetworkSettings"]["Networks"].as_object().unwrap().keys()),
+            networks
+        );
+    }
+}
+
+#[test]
 fn fields_of_networks_and_volumes_act_or_are_told() {
     let daemon = TestDaemon::start("fields-net");
     for (request, place) in [("POST /networks/create", "/networks"), ("POST /volumes/create", "/volumes")] {
