@@ -75,7 +75,7 @@ pub enum Error {
     },
     /// The local image is for another platform.
     #[error(
-        "image {reference} was found but its platform ({found}) does not match the specified platform ({wanted})"
+        "image with reference {reference} was found but its platform ({found}) does not match the specified platform ({wanted})"
     )]
     OtherPlatform {
         /// The reference.

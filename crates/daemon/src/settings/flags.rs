@@ -179,13 +179,13 @@ pub(super) fn parse(args: &[String]) -> Result<Parsed, SettingsError> {
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         let (written, value) = match arg.split_once('=') {
-            Some((name, value)) if arg.starts_with("--") => (name, Some(value.to_owned())),
+            Some((name, value)) if arg.starts_with('-') => (name, Some(value.to_owned())),
             _ => (arg.as_str(), None),
         };
         let (name, value) = match (written, value) {
             ("-h" | "--help", _) => return Ok(Parsed::Help),
             ("-v" | "--version", _) => return Ok(Parsed::Version),
-            ("-D", _) => ("debug", Some("true".to_owned())),
+            ("-D", value) => ("debug", value.or_else(|| Some("true".to_owned()))),
             ("-H", value) => ("hosts", value),
             ("-l", value) => ("log-level", value),
             ("-p", value) => ("pidfile", value),

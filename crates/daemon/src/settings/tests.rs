@@ -54,6 +54,7 @@ fn refusals_name_what_is_wrong() {
     assert!(refused(&["-H", "tcp://0.0.0.0:2375"]).contains("without TLS"));
     assert!(refused(&["--tlsverify"]).contains("--tlscacert"));
     assert!(refused(&["--default-runtime", "kata"]).contains("--add-runtime kata="));
+    assert!(refused(&["-H=tcp://0.0.0.0:2375"]).contains("without TLS"));
     assert!(refused(&["-H", "fd://"]).contains("unix:///"));
 }
 

@@ -163,7 +163,7 @@ fn stat_of(place: &Place, asked: &str, container: &str) -> Result<PathStat> {
     }
     let clean = clean_path(asked);
     let name = match clean.file_name() {
-        _ if asked.ends_with("/.") => ".".to_owned(),
+        _ if asked.trim_end_matches('/').rsplit('/').next() == Some(".") => ".".to_owned(),
         Some(name) => name.to_string_lossy().into_owned(),
         None => "/".to_owned(),
     };

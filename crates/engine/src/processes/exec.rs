@@ -119,7 +119,7 @@ impl Processes {
             let (owner, user) = (Arc::clone(&container), spec.user.clone());
             let found = blocking("looking up a user", move || rootfs::identity_in(&owner, &user, &[])).await;
             found.map_err(|error| match error {
-                Error::Start(failure) => parameter(failure.message),
+                Error::ExecStart(failure) => parameter(failure.message),
                 other => other,
             })?;
         }
