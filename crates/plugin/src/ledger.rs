@@ -192,3 +192,23 @@ impl Ledger {
         lock(&self.due).remove(&due.number);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_debts_of_this_release_are_read() {
+        let folder = tempfile::tempdir().unwrap();
+        for file in
+            fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release")).unwrap().flatten()
+        {
+            fs::copy(file.path(), folder.path().join(file.file_name())).unwrap();
+        }
+        let ledger = Ledger::open(folder.path().to_owned()).unwrap();
+        let holder = lock(&ledger.open).keys().next().cloned().unwrap();
+        assert!(folder.path().join(account_file(&holder)).exists());
+        let Debt { plugin, method, .. } = ledger.first(&ledger.close(&holder)[0]).unwrap().debt;
+        assert_eq!((plugin.as_str(), method.as_str()), ("vols", "VolumeDriver.Unmount"));
+    }
+}

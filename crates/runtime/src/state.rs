@@ -378,4 +378,11 @@ mod tests {
         assert!(matches!(store.load("a"), Err(Error::NoContainer(_))));
         fs::remove_dir_all(&root).unwrap();
     }
+
+    #[test]
+    fn the_state_of_this_release_is_read() {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release");
+        let record = load_from(&folder, &folder, "web").unwrap();
+        assert_eq!((&record.id[..12], record.owner), ("75ff2eef7ec9", Owner::Monitor));
+    }
 }

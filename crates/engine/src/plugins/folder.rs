@@ -183,3 +183,15 @@ impl Folder {
         discard(&self.context, &self.path());
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_record_of_this_release_is_read() {
+        let record: Record = serde_json::from_str(include_str!("../../tests/records/plugin.json")).unwrap();
+        assert_eq!(record.plugin.name, "example/vols:latest");
+        assert_eq!(record.plugin.config.kinds(), [gantry_plugin::Kind::Volume]);
+    }
+}

@@ -535,4 +535,10 @@ mod tests {
         assert_eq!(code(Errno::NOENT, 126), 126);
         assert_eq!(code(Errno::INVAL, 125), 128);
     }
+
+    #[test]
+    fn an_exec_of_this_release_is_read() {
+        let kept: Kept = serde_json::from_str(include_str!("../../tests/records/exec.json")).unwrap();
+        assert_eq!(kept.container.short(), "75ff2eef7ec9");
+    }
 }

@@ -116,4 +116,12 @@ mod tests {
         let told = container(newer.as_bytes()).unwrap_err().to_string();
         assert!(told.starts_with("format 99 is newer"), "{told}");
     }
+
+    #[test]
+    fn the_record_of_this_release_is_read() {
+        let record = container(include_bytes!("../../tests/records/container-3.json")).unwrap();
+        assert_eq!(record.spec.restart, RestartPolicy::OnFailure { retries: 3 });
+        assert_eq!((record.mounts.len(), record.ports.len()), (2, 1));
+        assert_eq!(record.networks["front"].endpoint.as_ref().unwrap().interface, "eth0");
+    }
 }

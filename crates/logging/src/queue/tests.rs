@@ -82,3 +82,18 @@ fn the_next_reader_goes_on_at_the_cursor_and_past_what_a_crash_has_damaged() {
     write(&mut writer(folder, WhenFull::Drop), 6..7);
     assert_eq!(drain(&mut third), lines(6..7));
 }
+
+#[test]
+fn the_queue_of_this_release_is_read() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release");
+    let origin: crate::Origin =
+        serde_json::from_slice(&fs::read(folder.join("origin.json")).unwrap()).unwrap();
+    assert_eq!(origin.driver, "fluentd");
+    let mut text = Vec::new();
+    let take = |_, line: &[u8]| {
+        text.extend_from_slice(line);
+        true
+    };
+    Reader::open(&folder).read(take).unwrap();
+    assert_eq!(text, b"hello\n");
+}

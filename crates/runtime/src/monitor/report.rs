@@ -121,4 +121,11 @@ mod tests {
         let failed = Report::from_line("{\"failed\":{\"message\":\"m\",\"exit_code\":127}}\n").unwrap();
         assert_eq!(failed, Report::Failed(Failure::new("m", 127)));
     }
+
+    #[test]
+    fn the_exit_status_of_this_release_is_read() {
+        let status =
+            ExitStatus::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release")).unwrap().unwrap();
+        assert_eq!((status.exit_code, status.signal), (137, Some(9)));
+    }
 }
