@@ -40,9 +40,11 @@ fn moby_passes_its_own_tests(_: &()) {
         let programs = put_dockerd_stand_in(&lab);
         let folder = checkout.join("integration").join(package);
         // The excluded test panics on machines without CDI devices, which would end all other tests.
-        let mut tests = Command::new("sh");
+        let script = "\"$0\" -test.v -test.skip TestCDIInfoDiscoveredDevices > \"$GANTRY_RECORD\"; exit $?";
+        // Tests leave daemons and containers behind. These end with the shell, which is their first process.
+        let mut tests = Command::new("unshare");
         tests
-            .args(["-c", "exec \"$0\" -test.v -test.skip TestCDIInfoDiscoveredDevices > \"$GANTRY_RECORD\""])
+            .args(["--pid", "--kill-child", "--mount-proc", "sh", "-c", script])
             .arg(folder.join(format!("{package}.test")));
         let path = std::env::var("PATH").unwrap_or_default();
         tests.env("PATH", format!("{}:{path}", programs.display()));
@@ -66,7 +68,7 @@ fn read(package: &str, text: &str) -> Vec<Outcome> {
 }
 
 /// Creates a `dockerd` for tests that start their own daemon. It runs Gantry's daemon in a new network
-/// namespace, without the flags for containerd.
+/// namespace, without the flags for containerd. Its cgroups are removed with the playground's.
 fn put_dockerd_stand_in(lab: &Lab) -> PathBuf {
     let script = format!(
         "#!/bin/bash
@@ -75,13 +77,14 @@ while [ $# -gt 0 ]; do
   case \"$1\" in
     --containerd|--containerd-namespace|--containerd-plugins-namespace) shift ;;
     --config-file) [ \"$2\" = /dev/null ] || flags+=(\"$1\" \"$2\"); shift ;;
-    --data-root) flags+=(\"$1\" \"$2\" --cgroup-parent \"gantry-moby-$(basename \"$(dirname \"$2\")\")\"); shift ;;
+    --data-root) flags+=(\"$1\" \"$2\" --cgroup-parent \"gantry-playground-{}-$(basename \"$(dirname \"$2\")\")\"); shift ;;
     *) flags+=(\"$1\") ;;
   esac
   shift
 done
 exec unshare --net --mount --uts sh -c 'ip link set lo up; exec \"$0\" \"$@\"' {} daemon \"${{flags[@]}}\"
 ",
+        lab.nodes.playground().name,
         gantry().display()
     );
     lab.put_program("dockerd", &script)
