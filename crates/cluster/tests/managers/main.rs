@@ -1,8 +1,11 @@
 //! Clusters with the embedded store: the cases for any store, and those about Raft's majority and its log.
 
+mod alone;
 mod any_store;
+mod autolock;
 #[path = "../lab/mod.rs"]
 mod lab;
+mod silence;
 mod slow;
 
 use gantry_cluster::{ErrorKind, Timing};

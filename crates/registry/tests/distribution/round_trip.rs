@@ -1,16 +1,14 @@
 //! Push and pull between two stores through our own registry on loopback. Needs root, because layers keep
 //! their owners.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::support::{Server, busybox_tar, image, pull, push, read_in, store};
 use gantry_images::{Progress, PullOptions};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
-use support::{Server, busybox_tar, image, pull, push, read_in, store};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_arrives_as_it_was_pushed() {

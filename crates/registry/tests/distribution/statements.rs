@@ -1,10 +1,9 @@
 //! What is stated about an image goes to the registry with it. Needs root, because layers keep their owners.
 
-mod support;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use crate::support::{Server, busybox_tar, image, push, store};
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::response::Response;
@@ -12,7 +11,6 @@ use gantry_images::client::fetch;
 use gantry_images::{Statement, Statements, Store};
 use gantry_model::reference::Reference;
 use serde_json::{Value, json};
-use support::{Server, busybox_tar, image, push, store};
 use tokio::io::AsyncReadExt;
 
 /// An image with provenance and a list of packages.

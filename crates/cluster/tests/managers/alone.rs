@@ -1,7 +1,6 @@
 //! A cluster of one node: services, logs, networks, restart, renewal.
 
-mod lab;
-
+use crate::lab::{Machine, service, until};
 use futures_util::StreamExt;
 use gantry_cluster::{
     AttachRequest, ErrorKind, InitRequest, LocalNodeState, LogOptions, RegistryAuthFrom, Rollback, Timing,
@@ -10,7 +9,6 @@ use gantry_model::network::NetworkSpec;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{FileTarget, SecretReference, TaskRestartPolicy};
 use gantry_model::task::TaskState;
-use lab::{Machine, service, until};
 use std::time::Duration;
 
 const LONG: Duration = Duration::from_secs(20);

@@ -1,18 +1,16 @@
 //! One name leads to images for several platforms: on a node, in a registry, in an archive. Needs root, because layers
 //! keep their owners.
 
-mod support;
-
 use std::io::Cursor;
 use std::sync::Arc;
 
+use crate::support::{self, Server, add, push, read_in, store};
 use gantry_images::oci::RunConfig;
 use gantry_images::{ContainerUse, LayerSource, NewImage, PruneOptions, PullOptions, Store};
 use gantry_model::digest::ImageId;
 use gantry_model::id::ContainerId;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
-use support::{Server, add, push, read_in, store};
 
 fn foreign() -> Platform {
     Platform::parse("linux/s390x").expect("platform")

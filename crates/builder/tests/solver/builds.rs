@@ -1,12 +1,10 @@
 //! Dockerfiles carried out on a real engine. All these tests need root.
 
-mod harness;
-
+use crate::harness::engine::{until, within};
+use crate::harness::{Lab, on_lab, open_builder};
 use gantry_builder::{Fresh, Journal, Removal};
 use gantry_linux::mount::{Depth, Detached};
 use gantry_model::build::Event;
-use harness::engine::{until, within};
-use harness::{Lab, on_lab, open_builder};
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::fd::AsFd;

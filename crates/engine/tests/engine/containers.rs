@@ -1,12 +1,10 @@
 //! Containers with real images, networks and monitors. All these tests need root.
 
-mod harness;
-
+use crate::harness::{IMAGE, collect, command, no_network, on_node, refused, request, sh, until, within};
 use futures_util::StreamExt;
 use gantry_api::config::{HostConfig, RestartPolicy};
 use gantry_engine::*;
 use gantry_model::container::{ContainerStatus, HealthConfig, StopTimeout};
-use harness::{IMAGE, collect, command, no_network, on_node, refused, request, sh, until, within};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 

@@ -1,10 +1,8 @@
 //! Silent nodes: a dead one is replaced at once if the others agree, but the word of a single node is not
 //! enough.
 
-mod lab;
-
+use crate::lab::{Machine, service, until};
 use gantry_model::node::NodeState;
-use lab::{Machine, service, until};
 use std::time::{Duration, Instant};
 
 const LONG: Duration = Duration::from_secs(30);

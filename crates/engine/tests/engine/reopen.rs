@@ -1,12 +1,10 @@
 //! The engine dies, and another one takes over. All these tests need root.
 
-mod harness;
-
+use crate::harness::{self, Node, command, no_network, on_node, sh, until, within};
 use futures_util::StreamExt;
 use gantry_api::config::RestartPolicy;
 use gantry_engine::*;
 use gantry_model::container::{ContainerStatus, StopTimeout};
-use harness::{Node, command, no_network, on_node, sh, until, within};
 use std::time::Duration;
 
 fn pid(node: &Node, id: &str) -> i32 {

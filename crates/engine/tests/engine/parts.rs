@@ -1,12 +1,10 @@
 //! Features of the engine besides containers: standalone sandboxes (pods), processes without a container
 //! (builds) and volume drivers (plug-ins). All these tests need root.
 
-mod harness;
-
+use crate::harness::{self, Node, collect, command, no_network, on_node, refused, sh, within};
 use gantry_engine::{ErrorKind, Result, Rootfs, TransientRequest, VolumeDriver, VolumeRequest};
 use gantry_model::container::{NetworkMode, Program, Spec};
 use gantry_network::{Attachment, SandboxSpec};
-use harness::{Node, collect, command, no_network, on_node, refused, sh, within};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};

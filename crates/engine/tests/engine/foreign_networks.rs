@@ -1,15 +1,13 @@
 //! Networks that only the cluster knows: at every start, the engine requests an attachment from a source.
 //! Needs root.
 
-mod harness;
-
+use crate::harness::{self, command, on_node, refused, until};
 use gantry_api::config::{HostConfig, RestartPolicy};
 use gantry_engine::*;
 use gantry_model::container::{ContainerStatus, StopTimeout};
 use gantry_model::endpoint::EndpointSpec;
 use gantry_model::id::ContainerId;
 use gantry_model::network::{Ipam, IpamConfig, NetworkSpec};
-use harness::{command, on_node, refused, until};
 use std::sync::{Arc, Mutex};
 
 /// Plays the cluster's agent for the network "far": makes it known to the node, and assigns an address.

@@ -1,14 +1,12 @@
 //! Simultaneous requests: a container that is being created keeps what it needs, renames apply at once, and
 //! half of a connect is undone. All these tests need root.
 
-mod harness;
-
+use crate::harness::{Node, command, no_network, on_node, sh};
 use gantry_api::config::HostConfig;
 use gantry_engine::*;
 use gantry_model::endpoint::EndpointSpec;
 use gantry_model::network::NetworkSpec;
 use gantry_network::Attachment;
-use harness::{Node, command, no_network, on_node, sh};
 
 #[test]
 fn a_container_that_is_renamed_while_it_is_removed_leaves_no_name_behind() {

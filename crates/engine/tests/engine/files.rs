@@ -1,11 +1,9 @@
 //! Volumes, mounts, copies and rights of containers. All these tests need root.
 
-mod harness;
-
+use crate::harness::{command, no_network, on_node, refused, request, sh, until};
 use gantry_api::config::HostConfig;
 use gantry_engine::*;
 use gantry_model::container::{Mount, TmpfsOptions, Ulimit};
-use harness::{command, no_network, on_node, refused, request, sh, until};
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;

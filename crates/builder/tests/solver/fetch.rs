@@ -1,9 +1,7 @@
 //! `ADD` of URLs and git repositories, and contexts behind URLs. These tests need root, and git.
 
-mod harness;
-
+use crate::harness::{Lab, on_lab};
 use gantry_builder::Journal;
-use harness::{Lab, on_lab};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

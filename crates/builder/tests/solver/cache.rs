@@ -1,12 +1,10 @@
 //! What makes a step run again, and what does not. The rules are those of BuildKit. These tests need root.
 
-mod harness;
-
+use crate::harness::{Client, Lab, on_lab};
 use gantry_builder::Journal;
 use gantry_dockerfile::ignore::Patterns;
 use gantry_model::build::Event;
 use gantry_model::container::{HostAddress, NetworkMode, Ulimit};
-use harness::{Client, Lab, on_lab};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 

@@ -1,13 +1,12 @@
 //! Registries that lie or break: how the client handles wrong digests, wrong lengths, broken connections and
 //! wrong credentials. Needs root, because layers keep their owners.
 
-mod support;
-
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use crate::support::{self, busybox_tar, pull, store};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -16,7 +15,6 @@ use gantry_images::{PullOptions, RegistryAuth};
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 use serde_json::json;
-use support::{busybox_tar, pull, store};
 
 /// Answers each path with fixed bytes, which a test may change.
 #[derive(Default)]

@@ -1,13 +1,11 @@
 //! Autolock: a manager's files are sealed, and it starts again only with the unlock key.
 
-mod lab;
-
+use crate::lab::{Machine, service, until};
 use gantry_cluster::{ErrorKind, InitRequest, LocalNodeState, Rotate};
 use gantry_model::secret::DataSpec;
 use gantry_model::service::Version;
 use gantry_model::swarm::SwarmSpec;
 use gantry_model::task::TaskState;
-use lab::{Machine, service, until};
 use std::path::Path;
 use std::time::Duration;
 

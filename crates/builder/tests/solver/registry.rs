@@ -1,12 +1,10 @@
 //! Base images that are only at a registry, and built images on their way there. This test needs root.
 
-mod harness;
-
+use crate::harness::on_lab;
 use gantry_images::{Progress, ProgressSink, Registries};
 use gantry_model::build::Event;
 use gantry_model::reference::Reference;
 use gantry_registry::Registry;
-use harness::on_lab;
 use std::process::Command;
 use std::sync::Arc;
 use tokio::net::TcpListener;

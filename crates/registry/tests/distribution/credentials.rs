@@ -1,13 +1,12 @@
 //! Credentials: users and tokens at Gantry's registry, token servers, and servers that must not see certain
 //! secrets. Needs root, because layers keep their owners.
 
-mod support;
-
 use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::support::{self, Server, busybox_tar, image, scratch, store};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -24,7 +23,6 @@ use http_body_util::BodyExt;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use serde_json::json;
-use support::{Server, busybox_tar, image, scratch, store};
 
 async fn pull(store: &Arc<Store>, name: &Reference, auth: Option<RegistryAuth>) -> Result<Pulled> {
     let options = PullOptions { auth, ..PullOptions::default() };

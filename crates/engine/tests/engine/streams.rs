@@ -1,13 +1,11 @@
 //! Output and exit codes always reach the client: slow readers, rotated logs, containers that are already
 //! gone. All these tests need root.
 
-mod harness;
-
+use crate::harness::{self, Node, collect, command, no_network, on_node, sh, within};
 use futures_util::StreamExt;
 use gantry_api::config::{HostConfig, LogConfig};
 use gantry_engine::*;
 use gantry_model::container::{ContainerStatus, StopTimeout};
-use harness::{Node, collect, command, no_network, on_node, sh, within};
 use std::time::Duration;
 
 const OUTPUT: AttachOptions =

@@ -1,7 +1,6 @@
 //! Contexts that clients send. These tests need root, because the files get owners.
 
-mod harness;
-
+use crate::harness;
 use gantry_builder::files::contexts::{Context, Contexts};
 use gantry_builder::files::digest::of_path;
 use gantry_builder::files::tree::Tree;

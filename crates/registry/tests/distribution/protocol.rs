@@ -1,12 +1,10 @@
 //! The distribution specification, request by request, on both storages.
 
-mod support;
-
+use crate::support::{On, Server, on_both};
 use gantry_images::oci::{OCI_INDEX, OCI_MANIFEST};
 use gantry_model::digest::Digest;
 use gantry_registry::{Options, Setup};
 use serde_json::json;
-use support::{On, Server, on_both};
 
 on_both!(
     blobs_come_in_one_piece_in_chunks_and_with_ranges_out,

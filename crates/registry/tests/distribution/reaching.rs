@@ -1,12 +1,12 @@
 //! Connections to registries: TLS with private authorities, insecure registries, client certificates,
 //! proxies, mirrors, and servers that never answer. Needs root, because layers keep their owners.
 
-mod support;
-
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::support::certificates::{Authority, Trusted};
+use crate::support::{Server, busybox_tar, image, store};
 use gantry_images::client::Patience;
 use gantry_images::error::Result;
 use gantry_images::{
@@ -16,8 +16,6 @@ use gantry_model::reference::Reference;
 use gantry_registry::{Front, Options, Tls};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use support::certificates::{Authority, Trusted};
-use support::{Server, busybox_tar, image, store};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
