@@ -26,7 +26,9 @@ fn cluster() -> Nodes {
         ));
         assert!(nodes.spawn_on(number, change).wait().unwrap().success());
     }
-    nodes.docker(1).ok("swarm init --listen-addr [::]:2377 --advertise-addr [fd66::1] --data-path-addr [fd66::1]");
+    nodes
+        .docker(1)
+        .ok("swarm init --listen-addr [::]:2377 --advertise-addr [fd66::1] --data-path-addr [fd66::1]");
     for (number, role, address) in
         [(2, "manager", format!("{link}:2377")), (3, "worker", "fd66::3".to_owned())]
     {
