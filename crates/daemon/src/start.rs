@@ -558,11 +558,16 @@ fn identity(data_root: &Path) -> Result<String, StartError> {
     }
     let id =
         std::fs::read_to_string("/proc/sys/kernel/random/uuid").map_err(file("draw an id from", &path))?;
-    let fresh = path.with_extension("new");
-    std::fs::write(&fresh, id.trim()).map_err(file("write", &fresh))?;
-    std::fs::File::open(&fresh).and_then(|file| file.sync_all()).map_err(file("flush", &fresh))?;
-    std::fs::rename(&fresh, &path).map_err(file("rename into place", &path))?;
+    replace(&path, id.trim())?;
     Ok(id.trim().to_owned())
+}
+
+/// Writes a small file, so that a crash leaves all of it or what was there before.
+fn replace(path: &Path, text: &str) -> Result<(), StartError> {
+    let fresh = path.with_extension("new");
+    std::fs::write(&fresh, text).map_err(file("write", &fresh))?;
+    std::fs::File::open(&fresh).and_then(|file| file.sync_all()).map_err(file("flush", &fresh))?;
+    std::fs::rename(&fresh, path).map_err(file("rename into place", path))
 }
 
 /// The file with the process id. It is removed at the end.

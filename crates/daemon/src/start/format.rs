@@ -3,9 +3,10 @@
 //! Their readers take what they can't read for the rest of a killed writer, and remove it. So a daemon must not come that far with
 //! the files of a newer one.
 
-use super::{StartError, file};
+use super::{StartError, file, replace};
+use gantry_model::error::chain;
 use gantry_model::format::{self, Head};
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 
 /// Raise it when an older daemon would misread one of these files.
@@ -18,13 +19,13 @@ pub fn claim(folder: &Path) -> Result<(), StartError> {
     match std::fs::read(&path) {
         Ok(bytes) => match format::read::<Head>(&bytes, FORMAT) {
             Ok(Head { format: FORMAT }) => Ok(()),
-            Ok(_) => write(&path).map_err(file("write", &path)),
+            Ok(_) => write(&path),
             Err(source) => Err(StartError::Format { path, source }),
         },
         // A folder without the file has format 1. So the daemon starts on a full disk, too.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             if let Err(error) = write(&path) {
-                tracing::warn!(path = %path.display(), %error, "note the format of the data folder");
+                tracing::warn!(error = chain(&error), "note the format of the data folder");
             }
             Ok(())
         }
@@ -32,12 +33,8 @@ pub fn claim(folder: &Path) -> Result<(), StartError> {
     }
 }
 
-fn write(path: &Path) -> io::Result<()> {
-    let draft = path.with_extension("new");
-    let mut file = std::fs::File::create(&draft)?;
-    file.write_all(&serde_json::to_vec(&Head { format: FORMAT })?)?;
-    file.sync_all()?;
-    std::fs::rename(draft, path)
+fn write(path: &Path) -> Result<(), StartError> {
+    replace(path, &serde_json::json!(Head { format: FORMAT }).to_string())
 }
 
 #[cfg(test)]
@@ -55,7 +52,7 @@ mod tests {
         }
         std::fs::write(&path, r#"{"format":2,"more":true}"#).unwrap();
         assert_eq!(
-            gantry_model::error::chain(&claim(folder.path()).unwrap_err()),
+            chain(&claim(folder.path()).unwrap_err()),
             format!("read {}: format 2 is newer than this program, which reads up to 1", path.display())
         );
     }
