@@ -40,12 +40,12 @@ impl Dockerd {
             .run(|| command.spawn())
             .map_err(|e| e.to_string())?
             .map_err(|e| format!("start dockerd: {e}"))?;
-        let dockerd = Self { child, folder };
+        let mut dockerd = Self { child, folder };
         dockerd.wait_until_it_answers()?;
         Ok(dockerd)
     }
 
-    fn wait_until_it_answers(&self) -> Result<(), String> {
+    fn wait_until_it_answers(&mut self) -> Result<(), String> {
         let start = Instant::now();
         loop {
             if self.socket().exists()
@@ -54,7 +54,7 @@ impl Dockerd {
             {
                 return Ok(());
             }
-            if start.elapsed() > Duration::from_secs(60) {
+            if start.elapsed() > Duration::from_secs(60) || matches!(self.child.try_wait(), Ok(Some(_))) {
                 let log = std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
                 return Err(format!("dockerd does not answer:\n{log}"));
             }
@@ -86,9 +86,10 @@ pub fn children(parent: u32) -> Vec<u32> {
 
 impl Drop for Dockerd {
     fn drop(&mut self) {
-        let pid = self.child.id().to_string();
         // SIGTERM lets dockerd remove its containers, network interfaces and firewall rules.
-        let _ = Command::new("kill").arg(&pid).status();
+        if matches!(self.child.try_wait(), Ok(None)) {
+            let _ = Command::new("kill").arg(self.child.id().to_string()).status();
+        }
         let start = Instant::now();
         while matches!(self.child.try_wait(), Ok(None)) {
             if start.elapsed() > Duration::from_secs(20) {
