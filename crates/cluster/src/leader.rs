@@ -46,20 +46,6 @@ impl Term {
         }
     }
 
-    /// Writes empty batches while heartbeats find no majority. openraft drops the answer to a heartbeat when the next one is due,
-    /// but it counts a late answer to an entry. Only one batch is open at a time, so the log of a leader that is cut off does not grow.
-    async fn keep_majority(&self) {
-        let Manager { store, timing, .. } = &self.manager;
-        while store.embedded().is_some() && self.pause(timing.raft_heartbeat / 2).await {
-            if store.leaderless() > timing.raft_heartbeat * 2
-                && store.is_settled()
-                && store.voters().len() > 1
-            {
-                drop(self.end.run_until_cancelled(store.propose(Vec::new())).await);
-            }
-        }
-    }
-
     /// Waits. Returns false if the term ended meanwhile.
     async fn pause(&self, span: Duration) -> bool {
         tokio::select! {
@@ -111,7 +97,6 @@ async fn lead(manager: &Manager, stopped: &CancellationToken) {
     };
     tokio::join!(
         watcher,
-        term.keep_majority(),
         async {
             term.learn_time().await;
             tokio::join!(plan::run(term.clone()), nodes::run(term.clone()))

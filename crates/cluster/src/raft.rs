@@ -3,6 +3,7 @@
 //!
 //! | module | what it holds |
 //! |---|---|
+//! | [`appended`] | a follower's answer to entries, as it is sent |
 //! | `lines` | the text of a snapshot, in lines that are read on all processors |
 //! | [`log`] | the log, the vote and the commit mark in one redb file, which one thread writes in groups |
 //! | [`machine`] | the planner's state in memory, its snapshots on disk |
@@ -10,6 +11,7 @@
 //! | [`novice`] | a manager that starts without a log, and may not vote yet |
 //! | [`store`] | all of that as a [`crate::store::Backend`] |
 
+pub mod appended;
 mod lines;
 pub mod log;
 pub mod machine;

@@ -5,12 +5,12 @@ use super::Manager;
 use crate::error::Error;
 use crate::proto::Payload;
 use crate::proto::raft_server::Raft;
+use crate::raft::appended::Appended;
 use crate::raft::machine::Snapshot;
 use crate::raft::network::{GENERATION, SnapshotHead};
 use crate::raft::store::Embedded;
 use crate::rpc::status;
 use bytes::BytesMut;
-use openraft::raft::AppendEntriesResponse;
 use serde::Serialize;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -69,8 +69,8 @@ impl Raft for RaftService {
     async fn append(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let store = self.admit(&request)?;
         let rpc = status::parse(&request.get_ref().data, "Raft's entries")?;
-        let appended = store.raft().append_entries(rpc).await;
-        if appended.as_ref().is_ok_and(|reply| !matches!(reply, AppendEntriesResponse::HigherVote(_))) {
+        let appended = store.raft().append_entries(rpc).await.map(Appended::from);
+        if appended.as_ref().is_ok_and(|reply| !matches!(reply, Appended::HigherVote(_))) {
             store.heard_leader();
         }
         answer(appended)

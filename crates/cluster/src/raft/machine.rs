@@ -10,7 +10,7 @@ use gantry_model::format;
 use gantry_planner::state::{Reader, State};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
-use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, StoredMembershipOf};
+use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead};
@@ -19,11 +19,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use tokio::sync::watch;
 
 /// Metadata of a snapshot.
-pub type SnapshotMeta =
-    openraft::storage::SnapshotMeta<CommittedLeaderIdOf<Types>, gantry_model::id::NodeId, super::Member>;
+pub type SnapshotMeta = SnapshotMetaOf<Types>;
 /// A snapshot: its metadata, and the bytes of the file.
-pub type Snapshot =
-    openraft::storage::Snapshot<CommittedLeaderIdOf<Types>, gantry_model::id::NodeId, super::Member, Bytes>;
+pub type Snapshot = SnapshotOf<Types, Bytes>;
 
 /// The name under which the vault seals a snapshot.
 const SNAPSHOT: &str = "a snapshot of Raft";

@@ -1,6 +1,7 @@
 //! Raft's calls to the other managers. The TLS check requires the node's id, so an address that now belongs
 //! to another node is refused.
 
+use super::appended::Appended;
 use super::machine::{Snapshot, SnapshotMeta};
 use super::{Member, Types, VoteOf};
 use crate::proto::Payload;
@@ -14,15 +15,15 @@ use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::time::error::Elapsed;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
@@ -31,8 +32,8 @@ use tonic::{Request, Status};
 pub const GENERATION: &str = "gantry-generation";
 /// Bytes of a snapshot in one message.
 const PART: usize = 1 << 20;
-/// openraft gives each call one heartbeat's time. A manager with a slow disk, a long way or much else to do needs longer for entries.
-const FOR_ENTRIES: Duration = Duration::from_secs(1);
+/// openraft suggests one heartbeat's time for a call. A manager with a slow disk, a long way or much else to do needs longer.
+const FOR_ANSWER: Duration = Duration::from_secs(1);
 /// A large entry would be sent again for ever, so its size counts, too.
 const PER_BYTE: Duration = Duration::from_micros(1);
 /// Pause before another call to a node that did not answer.
@@ -157,11 +158,10 @@ fn failed(status: &Status) -> RPCError<Types> {
 
 macro_rules! call {
     ($self:ident, $method:ident, $message:expr, $option:expr) => {{
-        let begun = Instant::now();
         let mut client = $self.client($option.hard_ttl()).await?;
-        let left = $option.hard_ttl().saturating_sub(begun.elapsed());
         let data = encode(&$message)?;
-        let limit = left + PER_BYTE * u32::try_from(data.len()).unwrap_or(u32::MAX);
+        let limit =
+            $option.hard_ttl().max(FOR_ANSWER) + PER_BYTE * u32::try_from(data.len()).unwrap_or(u32::MAX);
         let call = client.$method(request(Payload { data }, $self.generation, limit));
         // The header tells the other node about the limit. The local timer also works if that node is gone.
         let reply = $self.note(tokio::time::timeout(limit, call).await)?;
@@ -176,12 +176,10 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        self.client(option.hard_ttl()).await?;
-        // openraft drops a heartbeat when the next one is due.
-        let _call = self.link.call();
-        let option = RPCOption::new(option.hard_ttl().max(FOR_ENTRIES));
-        call!(self, append, rpc, option)
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let appended: Appended = call!(self, append, rpc, option)?;
+        let impossible = || NetworkError::from_string("the follower sees a conflict at the start of the log");
+        appended.result(rpc.prev_log_id, rpc.last_log_id()).ok_or_else(|| RPCError::Network(impossible()))
     }
 
     async fn vote(

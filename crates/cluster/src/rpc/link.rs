@@ -66,11 +66,6 @@ impl Link {
         }
     }
 
-    /// Begins a call that its caller may drop. Without an answer, it then counts as silent.
-    pub fn call(&self) -> Call<'_> {
-        Call(self)
-    }
-
     /// Discards the connection.
     pub fn broken(&self, why: &str) {
         // The next connection gets the full time for its first answer.
@@ -80,16 +75,6 @@ impl Link {
             *connection = Err(why.to_owned());
             was
         });
-    }
-}
-
-/// A call on its way.
-pub struct Call<'a>(&'a Link);
-
-impl Drop for Call<'_> {
-    fn drop(&mut self) {
-        // This does nothing shortly after an answer.
-        self.0.silent();
     }
 }
 
