@@ -4,6 +4,7 @@
 mod collection;
 mod defaults;
 mod dockerd;
+mod features;
 mod file;
 mod flags;
 mod front;
@@ -15,6 +16,7 @@ mod reach;
 
 pub use collection::{Also, Collection};
 pub use defaults::Defaults;
+pub use features::Features;
 pub use flags::USAGE;
 pub use front::FrontSettings;
 pub use isolation::Isolation;
@@ -248,8 +250,10 @@ pub struct Settings {
     pub stop_timeout: Option<u64>,
     /// Size of /dev/shm in bytes.
     pub default_shm_size: Option<u64>,
-    /// Folders of files that describe devices (CDI); empty: the engine's default.
-    pub device_folders: Vec<PathBuf>,
+    /// Folders of files that describe devices (CDI); `None`: the engine's default.
+    pub device_folders: Option<Vec<PathBuf>>,
+    /// What can be switched off.
+    pub features: Features,
     /// Where plug-ins are found, and which of them decide about requests.
     pub plugins: PluginSettings,
     /// Where everybody may read the figures of this node.
@@ -320,7 +324,8 @@ impl Default for Settings {
             criu: PathBuf::from("criu"),
             stop_timeout: None,
             default_shm_size: None,
-            device_folders: Vec::new(),
+            device_folders: None,
+            features: Features::default(),
             plugins: PluginSettings::default(),
             metrics_addr: None,
             otlp_endpoint: None,
@@ -447,7 +452,10 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
             pair(name, value, "key=value")?;
             settings.labels.push(text());
         }
-        "cdi-spec-dirs" => settings.device_folders.push(value.into()),
+        "cdi-spec-dirs" => {
+            settings.device_folders.get_or_insert_default().extend((!value.is_empty()).then(|| value.into()));
+        }
+        "features" if settings.features.apply(value)? => {}
         "metrics-addr" => {
             settings.metrics_addr =
                 Some(number(name, value, "an address with a port, such as 127.0.0.1:9323")?)

@@ -301,7 +301,12 @@ impl Networks {
                 inner.sandboxes.get(id).cloned().ok_or_else(|| NetworkError::NoSandbox(id.to_owned()))?;
             let bridge = find(&inner, "bridge").ok();
             let gateways = bridge.into_iter().flat_map(|local| local.driven.layouts());
-            let gateways: Vec<IpAddr> = gateways.filter_map(|layout| layout.gateway).collect();
+            let mut gateways: Vec<IpAddr> = gateways.filter_map(|layout| layout.gateway).collect();
+            if gateways.is_empty() {
+                // There is no default bridge.
+                let own = |family| default_gateway(&record.endpoints, family)?.endpoint.gateway(family);
+                gateways.extend([IpFamily::V4, IpFamily::V6].into_iter().filter_map(own));
+            }
             (record, gateways)
         };
         let node = self.dns.node_conf();

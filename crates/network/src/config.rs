@@ -18,6 +18,8 @@ pub struct AddressPool {
 /// Settings of the network `bridge`. They also apply if it already exists, except that it keeps its subnets.
 #[derive(Debug, Clone)]
 pub struct DefaultBridge {
+    /// Whether it connects nothing. It then has the driver of `none`, and gives up its link and its subnets.
+    pub is_off: bool,
     /// Name of its link.
     pub link: String,
     /// Whether it has IPv6 addresses, too.
@@ -92,6 +94,7 @@ impl NetworkConfig {
             run_dir: run_dir.into(),
             node_address: None,
             default_bridge: DefaultBridge {
+                is_off: false,
                 link: "gantry0".to_owned(),
                 ipv6: false,
                 addresses: Vec::new(),

@@ -5,9 +5,11 @@ use crate::definition;
 use crate::drivers;
 use crate::error::{NetworkError, Result};
 use crate::ipam;
-use crate::networks::{Inner, Local, Networks, bridge_link, random_id};
+use crate::networks::{Inner, Local, Networks, addresses_of, bridge_link, random_id};
 use crate::options;
 use crate::plugin::{DEFAULT_IPAM, NULL_IPAM};
+use crate::store::SandboxRecord;
+use gantry_linux::netns::NetNs;
 use gantry_model::network::{IpamConfig, Network, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_model::subnet::unique_local;
@@ -297,6 +299,13 @@ impl Networks {
     /// containers have addresses in them.
     pub(crate) fn configure_default_bridge(&self, id: &str, spec: &mut NetworkSpec) -> Result<()> {
         let wanted = &self.config.default_bridge;
+        if wanted.is_off && self.may_switch_off(id)? {
+            spec.driver = "null".into();
+            spec.options.clear();
+            spec.ipam.config.clear();
+            return Ok(());
+        }
+        spec.driver = "bridge".into();
         for (key, value) in [
             (options::DEFAULT_BRIDGE, "true"),
             (options::ICC, "true"),
@@ -343,6 +352,19 @@ impl Networks {
             }
         }
         Ok(())
+    }
+
+    /// Containers outlive the daemon, and keep their network. The default bridge then stays until a later start.
+    fn may_switch_off(&self, id: &str) -> Result<bool> {
+        let is_connected =
+            |sandbox: &SandboxRecord| addresses_of(sandbox).any(|endpoint| endpoint.network == id);
+        let sandboxes = self.store.sandboxes()?.into_iter().filter(is_connected);
+        let running = sandboxes.filter(|sandbox| NetNs::open(&self.store.netns(&sandbox.spec.id)).is_ok());
+        let names: Vec<String> = running.map(|sandbox| sandbox.spec.name).collect();
+        if !names.is_empty() {
+            tracing::warn!(containers = ?names, "bridge=none has no effect yet: stop these containers, and start the daemon again");
+        }
+        Ok(names.is_empty())
     }
 
     /// The subnets of the host that are not those of the default bridge. If only our files were lost, the bridge

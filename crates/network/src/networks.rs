@@ -317,15 +317,18 @@ impl Networks {
         Ok(())
     }
 
-    /// Removes links of networks that were being removed when the last daemon died.
+    /// Removes links of networks that were being removed when the last daemon died, and a default bridge that is switched off.
     fn remove_foreign_bridges(&self, locals: &[Local]) -> Result<()> {
         let prefix = format!("{}:", self.config.table);
         let links = self.host.route("links", |socket| socket.links())?;
+        let is_needed = |id: &str| {
+            locals.iter().any(|local| local.network.id == id && local.network.spec.driver != "null")
+        };
         let gone: Vec<String> = links
             .into_iter()
             .filter(|link| link.kind == "bridge")
             .filter_map(|link| Some((link.alias.strip_prefix(&prefix)?.to_owned(), link.name)))
-            .filter(|(id, _)| !id.starts_with("vni-") && !locals.iter().any(|local| local.network.id == *id))
+            .filter(|(id, _)| !id.starts_with("vni-") && !is_needed(id))
             .map(|(_, name)| name)
             .collect();
         self.host.delete_links(&gone)

@@ -302,6 +302,26 @@ fn bad_requests_are_refused_by_name() {
 }
 
 #[test]
+fn the_default_bridge_is_switched_off_only_when_nothing_uses_it() {
+    let mut world = World::open(1);
+    let node = &mut world.nodes[0];
+    let _outside = serve_in(&world.client, 80, "outside");
+    let busy = node.container(1, "busy", "bridge");
+    for (number, is_connected) in [(2, true), (3, false)] {
+        let mut config = node.config();
+        config.default_bridge.is_off = true;
+        drop(node.networks.take());
+        node.open_with(config);
+        let new = node.container(number, "new", "bridge");
+        assert_eq!(within(&new, || ask_tcp((CLIENT, 80))).is_ok(), is_connected);
+        assert!(!is_connected || within(&busy, || ask_tcp((CLIENT, 80))).is_ok(), "it keeps its network");
+        for sandbox in node.networks().sandboxes() {
+            node.networks().remove_sandbox(&sandbox).expect("remove");
+        }
+    }
+}
+
+#[test]
 fn all_goes_on_after_the_daemon_died() {
     let mut world = World::open(1);
     let node = &mut world.nodes[0];

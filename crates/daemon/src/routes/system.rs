@@ -41,7 +41,8 @@ async fn ping(daemon: Shared) -> Response {
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store, must-revalidate"));
     headers.insert(header::PRAGMA, HeaderValue::from_static("no-cache"));
     // Old clients use BuildKit only if this says so.
-    headers.insert("builder-version", HeaderValue::from_static("2"));
+    let builder = if daemon.settings.features.buildkit { "2" } else { "1" };
+    headers.insert("builder-version", HeaderValue::from_static(builder));
     headers.insert("swarm", HeaderValue::from_static(daemon.swarm_word()));
     response
 }

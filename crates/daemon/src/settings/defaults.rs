@@ -16,6 +16,8 @@ pub struct Defaults {
     pub cgroup_namespace: Option<CgroupNamespace>,
     /// The addresses of `host-gateway` in /etc/hosts, one in each family.
     pub host_gateways: Vec<IpAddr>,
+    /// Whether containers in the default network are connected to nothing (`--bridge none`).
+    pub bridge_is_off: bool,
     /// Options of the default bridge.
     pub bridge: BTreeMap<String, String>,
     /// The part of the default bridge network's subnet from which containers get addresses.
@@ -56,6 +58,7 @@ impl Defaults {
                 self.host_gateways.retain(|other| other.is_ipv6() != address.is_ipv6());
                 self.host_gateways.push(address);
             }
+            "bridge" if value == "none" => self.bridge_is_off = true,
             "icc" => self.bridge_option("enable_icc", flag(name, value)?.to_string()),
             "ip-masq" => self.bridge_option("enable_ip_masquerade", flag(name, value)?.to_string()),
             "ip" => {

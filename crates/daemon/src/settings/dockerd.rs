@@ -62,11 +62,7 @@ const ROWS: &[Row] = &[
     ("swarm-raft-heartbeat-tick", &["0", "1"], RAFT),
     ("userland-proxy", &["*"], ""),
     ("userland-proxy-path", &["*"], ""),
-    (
-        "features",
-        &["containerd-snapshotter=true", "cdi", "cdi=true"],
-        "there is no such feature to switch on",
-    ),
+    ("features", &["containerd-snapshotter=true"], "there is no such feature to switch on"),
 ];
 
 /// The warning for a setting, if there is one. The outer `None` means that dockerd has no such setting, or
@@ -85,7 +81,7 @@ mod tests {
     #[test]
     fn who_asks_for_what_happens_anyway_hears_nothing() {
         assert_eq!(otherwise("exec-opts", "native.cgroupdriver=cgroupfs"), Some(None));
-        assert_eq!(otherwise("features", "cdi=false"), Some(None));
+        assert_eq!(otherwise("features", "windows-dns-proxy=false"), Some(None));
         assert_eq!(otherwise("userland-proxy", "false"), Some(None));
         assert_eq!(otherwise("data-root", "/x"), None);
         let told = otherwise("default-gateway", "10.0.0.1").unwrap().unwrap();

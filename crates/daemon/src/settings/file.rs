@@ -55,6 +55,8 @@ fn flatten(key: &str, value: &Value, pairs: &mut Vec<Pair>, warnings: &mut Vec<S
         // value.
         (_, Value::String(text)) if text.is_empty() => {}
         ("mtu", Value::Number(number)) if number.as_i64() == Some(0) => {}
+        // No folders are not the usual ones.
+        ("cdi-spec-dirs", value) if is_empty(value) => pairs.push((key.to_owned(), String::new())),
         ("builder", value) => pairs.push((key.to_owned(), value.to_string())),
         ("default-network-opts", Value::Object(drivers)) => {
             for (driver, options) in drivers {

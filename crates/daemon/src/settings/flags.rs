@@ -56,6 +56,7 @@ Containers
 Networks
       --dns ADDRESS                DNS server of containers, repeatable; also --dns-opt, --dns-search
       --mtu BYTES                  MTU of bridges (default: of the uplink)
+  -b, --bridge none                No default bridge: containers in the default network get no interface
       --bip CIDR                   Address of the default bridge
       --fixed-cidr CIDR            Part of its subnet from which containers get addresses
       --ipv6                       IPv6 there, too; with --bip6 CIDR and --fixed-cidr-v6 CIDR

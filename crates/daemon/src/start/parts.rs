@@ -68,8 +68,10 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
         Host::Unix(path) => Some(path.clone()),
         _ => None,
     });
-    if !settings.device_folders.is_empty() {
-        config.device_folders.clone_from(&settings.device_folders);
+    if !settings.features.cdi {
+        config.device_folders.clear();
+    } else if let Some(folders) = &settings.device_folders {
+        config.device_folders.clone_from(folders);
     }
     config.has_cgroups = settings.has_cgroups();
     config.selinux = settings.isolation.selinux;
@@ -122,6 +124,7 @@ pub(super) fn network_config(settings: &Settings) -> Result<NetworkConfig, Start
         NetworkConfig::new(settings.data_root.join("network"), settings.run_root.join("network"));
     config.node_address = settings.default_addr;
     let (defaults, bridge) = (&settings.defaults, &mut config.default_bridge);
+    bridge.is_off = defaults.bridge_is_off;
     bridge.ipv6 = defaults.bridge_ipv6;
     bridge.addresses = both(("--bip", &settings.bip), ("--bip6", &defaults.bridge_address6))?;
     bridge.ranges =

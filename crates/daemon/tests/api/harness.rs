@@ -51,6 +51,7 @@ impl TestDaemon {
     pub fn start(test: &str) -> Self {
         let folder = tempfile::Builder::new().prefix("gtyd-").tempdir().expect("temporary folder");
         let name = format!("gtyd-{}-{test}", std::process::id());
+        std::fs::write(folder.path().join("daemon.json"), "{}").expect("write the settings");
         let child = Self::spawn(folder.path(), &name);
         let mut daemon = Self { child, folder, name };
         daemon.wait_ready();
@@ -65,6 +66,7 @@ impl TestDaemon {
         Command::new("unshare")
             .args(["--net", "--mount", "--propagation", "slave", "--"])
             .arg(built().join("examples/daemon"))
+            .arg(arg("config-file", &folder.join("daemon.json")))
             .arg(arg("data-root", &folder.join("data")))
             .arg(arg("run-root", &folder.join("run")))
             .arg(arg("runtime-path", &runtime()))
@@ -87,6 +89,13 @@ impl TestDaemon {
             assert!(Instant::now() < deadline, "the daemon does not listen: {}", self.log());
             std::thread::sleep(Duration::from_millis(20));
         }
+    }
+
+    /// Starts the daemon again with this daemon.json.
+    pub fn restart_with(&mut self, settings: &serde_json::Value) {
+        std::fs::write(self.folder.path().join("daemon.json"), settings.to_string())
+            .expect("write the settings");
+        self.crash_and_restart();
     }
 
     /// Kills only the daemon with SIGKILL, and starts it again.

@@ -4,6 +4,7 @@
 mod fields;
 mod harness;
 mod list;
+mod settings;
 
 use harness::{Answer, TestDaemon};
 use std::io::{Read, Write};

@@ -73,6 +73,11 @@ impl Planner<'_> {
         let (Some(mut theirs), Some(ours)) = (find(&self.docker.networks), find(&self.here.networks)) else {
             return;
         };
+        if ours.driver == "null" {
+            return self.obstacle(
+                "Docker has a default network, and Gantry has bridge=none: remove that setting".to_owned(),
+            );
+        }
         for (option, usual, setting) in GUARDS {
             let value =
                 |spec: &NetworkSpec| spec.options.get(option).cloned().unwrap_or_else(|| usual.to_owned());
