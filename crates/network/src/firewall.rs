@@ -103,6 +103,8 @@ pub struct BridgeRules {
     pub icc: bool,
     /// Whether the node masquerades outgoing traffic.
     pub masquerade: bool,
+    /// The addresses behind which it does so, at most one in each family. The default is that of the outgoing link.
+    pub sources: Vec<IpAddr>,
     /// Whether it has no connection to the outside.
     pub internal: bool,
     /// Virtual addresses whose connections come here while their service has no task.
@@ -568,7 +570,12 @@ fn postrouting(t: &mut Transaction, rules: &NodeRules) {
         let hairpin = Rule::new().saddr_in(ip, prefix).output(link).ct_status(STATUS_DNAT);
         t.rule("postrouting", &hairpin.masquerade());
         if bridge.masquerade && !bridge.internal {
-            t.rule("postrouting", &Rule::new().saddr_in(ip, prefix).not_output(link).masquerade());
+            let outgoing = Rule::new().saddr_in(ip, prefix).not_output(link);
+            let rule = match bridge.sources.iter().find(|source| source.is_ipv6() == ip.is_ipv6()) {
+                Some(source) => outgoing.snat_to(*source),
+                None => outgoing.masquerade(),
+            };
+            t.rule("postrouting", &rule);
         }
     }
 }
@@ -607,6 +614,7 @@ mod tests {
             subnets: vec![MESH_POOL],
             icc: true,
             masquerade: true,
+            sources: vec![],
             internal: false,
             wakes: vec![],
         };

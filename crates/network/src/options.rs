@@ -13,6 +13,10 @@ pub const ICC: &str = "com.docker.network.bridge.enable_icc";
 pub const MASQUERADE: &str = "com.docker.network.bridge.enable_ip_masquerade";
 /// Host address of published ports that name none.
 pub const HOST_IP: &str = "com.docker.network.bridge.host_binding_ipv4";
+/// The source address of outgoing traffic, instead of that of the outgoing link.
+pub const SOURCE_IPV4: &str = "com.docker.network.host_ipv4";
+/// The same for IPv6.
+pub const SOURCE_IPV6: &str = "com.docker.network.host_ipv6";
 /// MTU.
 pub const MTU: &str = "com.docker.network.driver.mtu";
 /// Prefix of interface names, instead of `eth`.
@@ -32,13 +36,11 @@ const PLACEHOLDER: &str = "IFNAME";
 
 /// Options that would change who can reach whom, and that are not supported. The listed values are accepted,
 /// because they request the normal behaviour.
-const REFUSED: [(&str, &[&str]); 6] = [
+const REFUSED: [(&str, &[&str]); 4] = [
     ("com.docker.network.bridge.gateway_mode_ipv4", &["nat"]),
     ("com.docker.network.bridge.gateway_mode_ipv6", &["nat"]),
     ("com.docker.network.bridge.inhibit_ipv4", &["false", "0"]),
     ("com.docker.network.bridge.trusted_host_interfaces", &[]),
-    ("com.docker.network.host_ipv4", &[]),
-    ("com.docker.network.host_ipv6", &[]),
 ];
 
 /// Options of any driver.
@@ -46,7 +48,10 @@ const COMMON: [&str; 2] = [ENABLE_IPV4, ENABLE_IPV6];
 
 /// Refuses options that would have no effect although the user relies on them.
 pub fn check(spec: &NetworkSpec) -> Result<()> {
-    for (option, harmless) in REFUSED {
+    let is_bridge = matches!(spec.driver.as_str(), "" | "bridge");
+    let sources =
+        [SOURCE_IPV4, SOURCE_IPV6].into_iter().filter(|_| !is_bridge).map(|option| (option, &[][..]));
+    for (option, harmless) in REFUSED.into_iter().chain(sources) {
         if let Some(value) = spec.options.get(option)
             && !value.is_empty()
             && !harmless.contains(&value.as_str())

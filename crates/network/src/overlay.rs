@@ -202,6 +202,7 @@ impl Overlay {
             subnets: network.subnets.iter().map(|subnet| subnet.network()).collect(),
             icc: true,
             masquerade: !network.internal,
+            sources: Vec::new(),
             internal: network.internal,
             wakes: plan::wakes(network).collect(),
         };

@@ -3,9 +3,11 @@
 mod world;
 
 use gantry_linux::netlink::Socket;
+use gantry_linux::netlink::address::Address;
 use gantry_linux::netlink::link::{Kind, NewLink};
 use gantry_model::network::{ConfigFrom, IpamConfig, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Transport};
+use gantry_network::options::SOURCE_IPV4;
 use gantry_network::{Attachment, ErrorKind, PortSpec};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
@@ -46,6 +48,26 @@ fn containers_of_one_network_reach_each_other_and_the_outside() {
         ask_tcp((address(&b), 80))
     });
     assert!(direct.is_err(), "a port that is not published is not reached from outside: {direct:?}");
+}
+
+#[test]
+fn a_network_chooses_the_address_that_the_outside_sees() {
+    let world = World::open(1);
+    let (node, second) = (world.node(1), node_address(7));
+    let mut socket = inside(&node.netns, Socket::route).expect("socket");
+    socket.request(Address { link: 1, ip: second.into(), prefix: 32 }.add()).expect("a second address");
+    let with = |source: String| NetworkSpec {
+        options: [(SOURCE_IPV4.into(), source)].into(),
+        ..network("mail", "")
+    };
+    let refusal = node.networks().create(with("fd00::1".into())).expect_err("the other family");
+    assert!(refusal.to_string().contains("is no IPv4 address"), "{refusal}");
+    node.networks().create(with(second.to_string())).expect("a network");
+    let _outside = serve_in(&world.client, 80, "outside");
+    for (number, network, seen) in [(1, "mail", second), (2, "bridge", node.address)] {
+        let answer = within(&node.container(number, network, network), || ask_tcp((CLIENT, 80)));
+        assert_eq!(answer.expect("the outside answers"), format!("outside {seen}"));
+    }
 }
 
 #[test]

@@ -479,6 +479,13 @@ impl Rule {
             .with(Expr::Dnat { family, address: R0, port: Some(next) })
     }
 
+    /// Ends with a translation of the source to an address.
+    #[must_use]
+    pub fn snat_to(self, ip: IpAddr) -> Self {
+        self.with(Expr::Immediate { to: R0, value: ip_bytes(ip) })
+            .with(Expr::Snat { family: Family::of(ip), address: R0 })
+    }
+
     fn random(self, values: Vec<Vec<u8>>, value: Vec<Type>) -> Self {
         let modulus = u32::try_from(values.len()).unwrap_or(u32::MAX);
         let elements = (0u32..)

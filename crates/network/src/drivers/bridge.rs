@@ -2,13 +2,13 @@
 
 use super::{LinkDefaults, LocalNetwork, NetworkDriver, Wiring};
 use crate::definition::{self, Layout};
-use crate::error::Result;
+use crate::error::{NetworkError, Result};
 use crate::firewall::BridgeRules;
 use crate::host::Host;
 use crate::options;
 use gantry_linux::netlink::link::Port;
 use gantry_model::network::NetworkSpec;
-use gantry_model::overlay::Subnet;
+use gantry_model::overlay::{IpFamily, Subnet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
@@ -21,6 +21,8 @@ impl NetworkDriver for Driver {
             options::ICC,
             options::MASQUERADE,
             options::HOST_IP,
+            options::SOURCE_IPV4,
+            options::SOURCE_IPV6,
             options::MTU,
             options::INTERFACE_PREFIX,
             options::DEFAULT_BRIDGE,
@@ -42,6 +44,7 @@ struct Bridge {
     icc: bool,
     /// Whether the node masquerades outgoing traffic (replaces the source address with its own).
     masquerade: bool,
+    sources: Vec<IpAddr>,
     host_ip: IpAddr,
     internal: bool,
 }
@@ -55,6 +58,7 @@ impl Bridge {
             mtu: definition::mtu(spec)?,
             icc: definition::flag(spec, options::ICC, true)?,
             masquerade: definition::flag(spec, options::MASQUERADE, true)?,
+            sources: sources(spec)?,
             host_ip: match spec.options.get(options::HOST_IP).map(String::as_str) {
                 None | Some("") => Ipv4Addr::UNSPECIFIED.into(),
                 Some(text) => definition::address(text)?,
@@ -62,6 +66,24 @@ impl Bridge {
             internal: spec.internal,
         })
     }
+}
+
+/// The addresses that the options name as the source of outgoing traffic.
+fn sources(spec: &NetworkSpec) -> Result<Vec<IpAddr>> {
+    let read = |(option, family)| {
+        let text = spec.options.get(option).filter(|text| !text.is_empty())?;
+        let fits = |ip: &IpAddr| IpFamily::of(*ip) == family && !ip.is_unspecified() && !ip.is_multicast();
+        let refusal = || {
+            NetworkError::Invalid(format!(
+                "invalid value of {option}: {text:?} is no {family} address of a host"
+            ))
+        };
+        Some(text.parse().ok().filter(fits).ok_or_else(refusal))
+    };
+    [(options::SOURCE_IPV4, IpFamily::V4), (options::SOURCE_IPV6, IpFamily::V6)]
+        .into_iter()
+        .filter_map(read)
+        .collect()
 }
 
 impl LocalNetwork for Bridge {
@@ -96,6 +118,7 @@ impl LocalNetwork for Bridge {
             subnets: self.layouts.iter().map(|layout| layout.subnet).collect(),
             icc: self.icc,
             masquerade: self.masquerade,
+            sources: self.sources.clone(),
             internal: self.internal,
             wakes: Vec::new(),
         })
