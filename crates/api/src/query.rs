@@ -2,6 +2,8 @@
 
 use crate::filters::{FilterError, Filters};
 use percent_encoding::percent_decode_str;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Why a parameter is refused.
 #[derive(Debug, thiserror::Error)]
@@ -38,9 +40,23 @@ pub enum QueryError {
     Filters(#[from] FilterError),
 }
 
-/// The parameters of a request, in their order; a name may occur several times.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Query(Vec<(String, String)>);
+/// The parameters of a request, in their order; a name may occur several times. Clones share what was asked for.
+#[derive(Debug, Clone, Default)]
+pub struct Query(Arc<[Parameter]>);
+
+#[derive(Debug)]
+struct Parameter {
+    name: String,
+    value: String,
+    is_read: AtomicBool,
+}
+
+impl Parameter {
+    fn read(&self) -> &str {
+        self.is_read.store(true, Ordering::Relaxed);
+        &self.value
+    }
+}
 
 impl Query {
     /// Parses the part behind `?`. Malformed escapes stay as they are.
@@ -51,14 +67,14 @@ impl Query {
         };
         let pairs = text.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (decode(name), decode(value))
+            Parameter { name: decode(name), value: decode(value), is_read: AtomicBool::new(false) }
         });
         Self(pairs.collect())
     }
 
     /// The first value, if the parameter is there.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.0.iter().find(|parameter| parameter.name == name).map(Parameter::read)
     }
 
     /// The first value that is not empty.
@@ -73,7 +89,15 @@ impl Query {
 
     /// All values.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.0.iter().filter(move |parameter| parameter.name == name).map(Parameter::read)
+    }
+
+    /// The names of the values that nobody has asked for. Empty values say nothing, and are left out.
+    pub fn unread(&self) -> impl Iterator<Item = &str> {
+        let is_unread = |parameter: &&Parameter| {
+            !parameter.value.is_empty() && !parameter.is_read.load(Ordering::Relaxed)
+        };
+        self.0.iter().filter(is_unread).map(|parameter| parameter.name.as_str())
     }
 
     /// A switch as Docker reads most of them: absent, empty, `0`, `no`, `false` and `none` are off,

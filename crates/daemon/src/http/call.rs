@@ -32,7 +32,11 @@ impl<S: Sync> FromRequestParts<S> for Call {
         let client = parts.headers.get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         Ok(Self {
             version,
-            query: Query::parse(parts.uri.query().unwrap_or("")),
+            query: parts
+                .extensions
+                .get()
+                .cloned()
+                .unwrap_or_else(|| Query::parse(parts.uri.query().unwrap_or(""))),
             is_own_client: client.starts_with("Gantry-Client/"),
             registry_auth: registry_auth.and_then(|value| value.to_str().ok()).map(str::to_owned),
         })

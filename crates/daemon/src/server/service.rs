@@ -1,14 +1,18 @@
 //! Passes one request through the router. Removes the version prefix, and adds server and API version to
-//! every answer.
+//! every answer, and a warning about parameters that had no effect.
 
 use crate::authorization::VersionPrefix;
 use crate::http::ApiError;
 use axum::Router;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
+use gantry_api::query::Query;
 use gantry_api::version::{self, MAX};
 use http::{HeaderValue, Request, Uri, header};
 use tower::ServiceExt;
+
+/// So many unread parameters are named, with so many characters each.
+const NAMED: usize = 32;
 
 /// Serves one request.
 pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
@@ -17,6 +21,8 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
     let prefix = VersionPrefix(named.map(|version| format!("/v{version}")).unwrap_or_default());
     let path = path.to_owned();
     tracing::debug!(method = %request.method(), path = %request.uri().path(), "request");
+    let query = Query::parse(request.uri().query().unwrap_or(""));
+    request.extensions_mut().insert(query.clone());
     let mut response = match checked {
         Ok(_) if percent_encoding::percent_decode_str(&path).decode_utf8().is_err() => {
             ApiError::bad_request("invalid request path: it is not UTF-8").into_response()
@@ -34,6 +40,7 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
         }
         Err(error) => ApiError::bad_request(error.to_string()).into_response(),
     };
+    warn_of_unread(&query, &mut response);
     let headers = response.headers_mut();
     let api = HeaderValue::from_str(&MAX.to_string()).unwrap_or(HeaderValue::from_static("1.51"));
     headers.insert("api-version", api);
@@ -44,6 +51,24 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
         HeaderValue::from_static(concat!("Gantry/", env!("CARGO_PKG_VERSION"), " (linux)")),
     );
     response
+}
+
+/// Most answers have no place for warnings, so this one is a header, as in Kubernetes (RFC 7234, 5.5).
+fn warn_of_unread(query: &Query, response: &mut Response) {
+    let plain =
+        |letter: char| if letter.is_ascii_alphanumeric() || "-_.".contains(letter) { letter } else { '?' };
+    let names: Vec<String> =
+        query.unread().take(NAMED).map(|name| name.chars().take(NAMED).map(plain).collect()).collect();
+    if names.is_empty() {
+        return;
+    }
+    let text = format!("parameters without effect: {}", names.join(" "));
+    tracing::debug!("{text}");
+    if response.status().is_success()
+        && let Ok(warning) = format!("299 - \"{text}\"").parse()
+    {
+        response.headers_mut().append(header::WARNING, warning);
+    }
 }
 
 /// The same address with another path. As in Docker's router, double slashes become one.

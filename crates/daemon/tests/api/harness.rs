@@ -112,6 +112,13 @@ impl TestDaemon {
         std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
     }
 
+    /// Sets the loopback link of its namespace up. A manager calls itself there.
+    pub fn raise_loopback(&self) {
+        let target = format!("--target={}", self.child.id());
+        let set = Command::new("nsenter").args([&target, "--net", "ip", "link", "set", "lo", "up"]).status();
+        assert!(set.expect("nsenter").success());
+    }
+
     /// The path of its socket.
     pub fn socket(&self) -> PathBuf {
         self.folder.path().join("api.sock")
@@ -259,7 +266,7 @@ fn unchunk(mut text: &str) -> String {
 }
 
 /// A tar archive with /bin/busybox and the links that tests need.
-fn busybox_tar() -> Vec<u8> {
+pub fn busybox_tar() -> Vec<u8> {
     let mut out = Vec::new();
     let busybox = std::fs::read("/bin/busybox").expect("/bin/busybox (package busybox-static)");
     entry(&mut out, "bin/", b'5', &[], "");

@@ -4,6 +4,7 @@
 mod fields;
 mod harness;
 mod list;
+mod parameters;
 mod settings;
 
 use harness::{Answer, TestDaemon};
