@@ -76,7 +76,7 @@ pub trait Executor: Send + Sync + 'static {
         _name: &str,
         _known: Vec<String>,
     ) -> Result<ImageArchive, TaskError> {
-        Err(TaskError(format!("no such image: {id}")))
+        Err(Error::not_found(format!("no such image: {id}")).into())
     }
 
     /// Serves this node's API to a client that comes through a manager.
@@ -100,17 +100,17 @@ pub trait Executor: Send + Sync + 'static {
 
     /// The number that an address gives now. The leader scales services by it.
     async fn figure(&self, address: &str) -> Result<f64, TaskError> {
-        Err(TaskError(format!("this node can't ask {address}")))
+        Err(Error::unavailable(format!("this node can't ask {address}")).into())
     }
 
     /// Sends a JSON document to a web hook.
     async fn tell(&self, _address: &str, _document: String) -> Result<(), TaskError> {
-        Err(TaskError("this node can't call web hooks".to_owned()))
+        Err(Error::unavailable("this node can't call web hooks").into())
     }
 
     /// Lets the tasks of singletons run until a moment. Then they must end, even if this process is dead.
     fn extend_lease(&self, _until: Instant) -> Result<(), TaskError> {
-        Err(TaskError("this node can't hold a lease".to_owned()))
+        Err(Error::unavailable("this node can't hold a lease").into())
     }
 
     /// The runs of which this node keeps a log, although their tasks are gone.
@@ -283,15 +283,20 @@ pub struct TaskExit {
     pub code: i64,
 }
 
-/// Why a step of a task failed: a complete sentence for `docker service ps --no-trunc`.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct TaskError(pub String);
+/// Why an executor failed: any error, with its causes. It is shown as the whole chain, which is the sentence for
+/// `docker service ps --no-trunc`.
+#[derive(Debug)]
+pub struct TaskError(Box<dyn std::error::Error + Send + Sync>);
 
-impl TaskError {
-    /// The whole chain of causes in one sentence.
-    pub fn of(error: &(dyn std::error::Error + 'static)) -> Self {
-        Self(crate::error::chain(error))
+impl<E: std::error::Error + Send + Sync + 'static> From<E> for TaskError {
+    fn from(error: E) -> Self {
+        Self(Box::new(error))
+    }
+}
+
+impl std::fmt::Display for TaskError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&crate::error::chain(&*self.0))
     }
 }
 

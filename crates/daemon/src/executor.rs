@@ -9,6 +9,7 @@
 mod container;
 mod controller;
 mod describe;
+mod failure;
 mod figure;
 mod files;
 mod functions;
@@ -25,12 +26,14 @@ mod usage;
 use crate::front;
 use crate::pull::Puller;
 use controller::{Controller, Images};
+use failure::Failure;
 use futures_util::StreamExt;
 use gantry_cluster::executor::{
     Executor, FrontDoor, ImageArchive, ImageSource, LogChunk, LogOptions, LogSource, LogStream, TaskContext,
     TaskController, TaskError, async_trait,
 };
 use gantry_engine::{ContainerView, CreateRequest, Engine, RemoveOptions, StdStream};
+use gantry_model::error::chain;
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
 use gantry_model::load::ServiceLoad;
@@ -65,7 +68,7 @@ pub fn single(
 ) -> Result<CreateRequest, TaskError> {
     let company = |name: &str| controller::company(engine, name, 1);
     let socket = engine.config().api_socket.as_deref();
-    single::request(service, asked, state, hostname, socket, company).map_err(|error| TaskError::of(&error))
+    single::request(service, asked, state, hostname, socket, company).map_err(TaskError::from)
 }
 
 /// The executor of this node.
@@ -118,13 +121,12 @@ impl OwnNetworks {
         let networks = Arc::clone(&self.networks);
         let make = move || {
             needed.iter().try_for_each(|network| {
-                networks.adopt(network).map_err(|error| {
-                    let (name, why) = (&network.spec.name, TaskError::of(&error));
-                    TaskError(format!("make network {name} on this node: {why}"))
-                })
+                networks
+                    .adopt(network)
+                    .map_err(|source| Failure::Network { name: network.spec.name.clone(), source }.into())
             })
         };
-        tokio::task::spawn_blocking(make).await.map_err(|error| TaskError::of(&error))?
+        tokio::task::spawn_blocking(make).await?
     }
 }
 
@@ -157,15 +159,11 @@ impl Executor for NodeExecutor {
             let applied = networks.follow_overlay();
             // A router that doesn't answer is started again, and must not hold up the rest.
             if let Err(error) = front.follow() {
-                tracing::warn!(error = TaskError::of(&error).0, "the router does not follow");
+                tracing::warn!(error = chain(&error), "the router does not follow");
             }
             applied
         };
-        let applied = tokio::task::spawn_blocking(follow).await;
-        match applied {
-            Ok(result) => result.map_err(|error| TaskError::of(&error)),
-            Err(error) => Err(TaskError::of(&error)),
-        }
+        Ok(tokio::task::spawn_blocking(follow).await??)
     }
 
     async fn learn_networks(&self, wanted: &[Network]) {
@@ -179,7 +177,7 @@ impl Executor for NodeExecutor {
                 if let Err(error) = networks.adopt(network) {
                     tracing::warn!(
                         network = network.spec.name,
-                        error = TaskError::of(&error).0,
+                        error = chain(&error),
                         "make a network of the swarm"
                     );
                 }
@@ -207,8 +205,7 @@ impl Executor for NodeExecutor {
         known: Vec<String>,
     ) -> Result<ImageArchive, TaskError> {
         let (puller, id, name) = (Arc::clone(&self.puller), id.to_owned(), name.to_owned());
-        let archive = tokio::task::spawn_blocking(move || puller.export(&id, &name, &known)).await;
-        let archive = archive.map_err(|error| TaskError::of(&error))?.map_err(TaskError)?;
+        let archive = tokio::task::spawn_blocking(move || puller.export(&id, &name, &known)).await??;
         Ok(ReceiverStream::new(archive).boxed())
     }
 
@@ -264,12 +261,12 @@ impl Executor for NodeExecutor {
     }
 
     fn extend_lease(&self, until: Instant) -> Result<(), TaskError> {
-        self.engine.extend_lease(until).map_err(|error| TaskError::of(&error))
+        self.engine.extend_lease(until).map_err(TaskError::from)
     }
 
     async fn tell(&self, address: &str, document: String) -> Result<(), TaskError> {
         let told = gantry_images::client::tell(address, document.into(), self.puller.registries());
-        told.await.map_err(|error| TaskError::of(&error))
+        told.await.map_err(TaskError::from)
     }
 
     async fn loads(&self) -> Vec<ServiceLoad> {
@@ -283,7 +280,7 @@ impl Executor for NodeExecutor {
     }
 
     async fn figure(&self, address: &str) -> Result<f64, TaskError> {
-        figure::fetch(address, self.puller.registries()).await.map_err(|error| TaskError::of(&error))
+        figure::fetch(address, self.puller.registries()).await.map_err(TaskError::from)
     }
 
     fn waiting(&self) -> Option<watch::Receiver<u64>> {
@@ -302,7 +299,7 @@ impl Executor for NodeExecutor {
 /// The output of the container of a task.
 async fn container_logs(engine: &Engine, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError> {
     let Some(view) = find(engine, &task.id) else {
-        return Err(TaskError(format!("task {} has no container on this node any more", task.id)));
+        return Err(Failure::NoLog(task.id.clone()).into());
     };
     let wanted = gantry_engine::LogOptions {
         stdout: options.stdout,
@@ -312,9 +309,8 @@ async fn container_logs(engine: &Engine, task: &Task, options: &LogOptions) -> R
         tail: options.tail.map(|lines| usize::try_from(lines).unwrap_or(usize::MAX)),
         follow: options.follow,
     };
-    let lines =
-        engine.processes.logs(view.id.as_str(), wanted).await.map_err(|error| TaskError::of(&error))?;
-    Ok(lines.map(|line| line.map(chunk).map_err(|error| TaskError::of(&error))).boxed())
+    let lines = engine.processes.logs(view.id.as_str(), wanted).await?;
+    Ok(lines.map(|line| line.map(chunk).map_err(TaskError::from)).boxed())
 }
 
 fn chunk(line: gantry_engine::LogLine) -> LogChunk {

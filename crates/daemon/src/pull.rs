@@ -8,8 +8,9 @@ use gantry_api::auth::AuthConfig;
 use gantry_cluster::executor::ImageArchive;
 use gantry_images::{Image, PullOptions, Registries, RegistryAuth, Store};
 use gantry_model::digest::Digest;
+use gantry_model::error::chain;
 use gantry_model::pull_auth::PullAuth;
-use gantry_model::reference::{Reference, registry_at};
+use gantry_model::reference::{InvalidReference, Reference, registry_at};
 use gantry_model::service::PullPolicy;
 use jiff::Timestamp;
 use std::io;
@@ -20,6 +21,38 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 
 /// How long a registry may take to answer if a usable image exists.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Why a node does not get an image.
+#[derive(Debug, thiserror::Error)]
+pub enum PullError {
+    /// The name is invalid.
+    #[error(transparent)]
+    Reference(#[from] InvalidReference),
+    /// The policy is [`PullPolicy::Never`].
+    #[error("this node does not have image {0}, and the service does not let it pull")]
+    Forbidden(String),
+    /// The registry or the store has failed.
+    #[error(transparent)]
+    Images(Box<gantry_images::Error>),
+    /// The registry is slow, and there is an image that will do.
+    #[error("the registry did not answer within {} s", PATIENCE.as_secs())]
+    Slow,
+    /// No manager gives it.
+    #[error(transparent)]
+    Manager(#[from] gantry_cluster::Error),
+    /// A manager's archive does not have it.
+    #[error("the node has sent another image")]
+    OtherImage,
+    /// The daemon is ending.
+    #[error("load the image")]
+    Interrupted(#[from] tokio::task::JoinError),
+}
+
+impl From<gantry_images::Error> for PullError {
+    fn from(error: gantry_images::Error) -> Self {
+        Self::Images(Box::new(error))
+    }
+}
 
 /// Pulls images for this node.
 pub struct Puller {
@@ -47,7 +80,11 @@ impl Puller {
     }
 
     /// Ensures that an image exists here that no registry has. `fetch` gets it as an archive from another node.
-    pub async fn ensure_local<F>(&self, id: &str, fetch: impl FnOnce(Vec<String>) -> F) -> Result<(), String>
+    pub async fn ensure_local<F>(
+        &self,
+        id: &str,
+        fetch: impl FnOnce(Vec<String>) -> F,
+    ) -> Result<(), PullError>
     where
         F: Future<Output = gantry_cluster::Result<ImageArchive>>,
     {
@@ -57,7 +94,7 @@ impl Puller {
         step("get image from a manager", &[("container.image.id", id)], self.fetch(id, fetch)).await
     }
 
-    async fn fetch<F>(&self, id: &str, fetch: impl FnOnce(Vec<String>) -> F) -> Result<(), String>
+    async fn fetch<F>(&self, id: &str, fetch: impl FnOnce(Vec<String>) -> F) -> Result<(), PullError>
     where
         F: Future<Output = gantry_cluster::Result<ImageArchive>>,
     {
@@ -68,12 +105,11 @@ impl Puller {
         // The archive will lack the layers that are here now.
         let _shelter = self.images.shelter();
         let known = self.images.known_chains().iter().map(ToString::to_string).collect();
-        let archive = fetch(known).await.map_err(|error| error.message)?;
+        let archive = fetch(known).await?;
         let images = Arc::clone(&self.images);
         let reader = SyncIoBridge::new(StreamReader::new(archive));
-        let loaded = tokio::task::spawn_blocking(move || images.load(reader, None).map(drop)).await;
-        loaded.map_err(|error| error.to_string())?.map_err(|error| gantry_model::error::chain(&error))?;
-        self.images.get(id).map(drop).map_err(|_| "the node has sent another image".to_owned())
+        tokio::task::spawn_blocking(move || images.load(reader, None)).await??;
+        self.images.get(id).map(drop).map_err(|_| PullError::OtherImage)
     }
 
     /// An image of this node as an archive, in which it has this name. The reader has the layers with the known chain ids.
@@ -83,35 +119,30 @@ impl Puller {
         id: &str,
         name: &str,
         known: &[String],
-    ) -> Result<Receiver<io::Result<Bytes>>, String> {
-        let whole = |error: gantry_images::Error| gantry_model::error::chain(&error);
-        let found = self.images.resolve(id).map_err(whole)?;
+    ) -> Result<Receiver<io::Result<Bytes>>, PullError> {
+        let found = self.images.resolve(id)?;
         let name = Reference::parse(name).ok().map(Reference::with_default_tag);
         let known = known.iter().filter_map(|chain| Digest::parse(chain).ok()).collect();
-        self.images.save_as(&[found], &name.into_iter().collect::<Vec<_>>(), known).map_err(whole)
+        self.images.save_as(&[found], &name.into_iter().collect::<Vec<_>>(), known).map_err(PullError::from)
     }
 
     /// Ensures that the image of a task exists here. With [`PullPolicy::Always`] it has the newest content of
-    /// its tag if the registry answers. The error is a complete sentence for the task's status.
+    /// its tag if the registry answers.
     pub async fn ensure(
         &self,
         image: &str,
         policy: PullPolicy,
         auth: Option<&PullAuth>,
-    ) -> Result<(), String> {
+    ) -> Result<(), PullError> {
         let reference = match Reference::parse(image) {
             Ok(reference) => reference.with_default_tag(),
             // This is an image id. It cannot be pulled.
-            Err(error) => return self.in_use(image).map(drop).ok_or_else(|| error.to_string()),
+            Err(error) => return self.in_use(image).map(drop).ok_or_else(|| error.into()),
         };
         let here = self.in_use(image);
         match (policy, &here) {
             (PullPolicy::Missing | PullPolicy::Never, Some(_)) => return Ok(()),
-            (PullPolicy::Never, None) => {
-                return Err(format!(
-                    "this node does not have image {image}, and the service does not let it pull"
-                ));
-            }
+            (PullPolicy::Never, None) => return Err(PullError::Forbidden(image.to_owned())),
             _ => {}
         }
         if let Some(found) = &here {
@@ -126,25 +157,15 @@ impl Puller {
         let auth = auth.and_then(|auth| decode_auth(auth.header())).filter(|auth| is_for(auth, &reference));
         let registries = Arc::clone(&self.registries);
         let options = PullOptions { auth: auth.map(registry_auth), registries, platform: None };
-        let pull = async {
-            let pulled = self.images.pull(&reference, &options, Arc::new(())).await;
-            pulled.map(drop).map_err(|error| gantry_model::error::chain(&error))
-        };
-        let pull = span::pull(image, pull);
-        let result = match &here {
-            None => pull.await,
-            Some(_) => match tokio::time::timeout(PATIENCE, pull).await {
-                Ok(result) => result,
-                Err(_) => Err(format!("the registry did not answer within {} s", PATIENCE.as_secs())),
-            },
-        };
-        match (result, here) {
-            (Err(reason), Some(_)) => {
-                tracing::warn!(image, reason, "pull failed; the image that is here is used");
-                Ok(())
-            }
-            (result, _) => result,
+        let pull = span::pull(image, self.images.pull(&reference, &options, Arc::new(())));
+        let pull = async { pull.await.map(drop).map_err(PullError::from) };
+        if here.is_none() {
+            return pull.await;
         }
+        if let Err(error) = tokio::time::timeout(PATIENCE, pull).await.unwrap_or(Err(PullError::Slow)) {
+            tracing::warn!(image, reason = chain(&error), "pull failed; the image that is here is used");
+        }
+        Ok(())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::lease::Lease;
 use super::reports::Reports;
+use crate::error::Error;
 use crate::executor::{Adopted, TaskController, TaskError, TaskExit};
 use gantry_model::id::TaskId;
 use gantry_model::task::{Goal, PortStatus, Task, TaskContainerStatus, TaskState, TaskStatus};
@@ -125,7 +126,7 @@ impl Driver {
             if before >= TaskState::Starting {
                 return End::Failed(
                     TaskState::Failed,
-                    TaskError("the container of this task is gone".into()),
+                    Error::not_found("the container of this task is gone").into(),
                 );
             }
             self.report(id, TaskState::Accepted, "accepted").await;
@@ -186,10 +187,10 @@ impl Driver {
                 (TaskState::Failed, "started", format!("task: non-zero exit ({code})"))
             }
             End::Failed(_, error) if self.controller.was_interrupted() => {
-                (TaskState::Shutdown, "interrupted", error.0)
+                (TaskState::Shutdown, "interrupted", error.to_string())
             }
-            End::Failed(state @ TaskState::Rejected, error) => (state, "preparing", error.0),
-            End::Failed(state, error) => (state, "started", error.0),
+            End::Failed(state @ TaskState::Rejected, error) => (state, "preparing", error.to_string()),
+            End::Failed(state, error) => (state, "started", error.to_string()),
         };
         self.put(
             id,

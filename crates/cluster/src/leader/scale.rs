@@ -3,7 +3,7 @@
 
 use super::Term;
 use crate::control;
-use crate::executor::TaskError;
+use crate::error::Error;
 use gantry_model::id::ServiceId;
 use gantry_model::node::NodeState;
 use gantry_model::service::{Scale, Service, Version};
@@ -122,8 +122,9 @@ fn fetch(term: &Term, id: &ServiceId, service: &mut Watched, sender: &mpsc::Unbo
     tokio::spawn(async move {
         let figure = tokio::time::timeout(FETCH, executor.figure(&address));
         let Some(figure) = end.run_until_cancelled(figure).await else { return };
-        let figure = figure.unwrap_or_else(|_| Err(TaskError(format!("{address} does not answer"))));
+        let figure =
+            figure.unwrap_or_else(|_| Err(Error::unavailable(format!("{address} does not answer")).into()));
         // The term may be over.
-        let _ = sender.send((id, figure.map_err(|error| error.0)));
+        let _ = sender.send((id, figure.map_err(|error| error.to_string())));
     });
 }

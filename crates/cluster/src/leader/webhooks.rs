@@ -59,7 +59,7 @@ async fn tell(term: &Term, run: &Run) {
         let told = tokio::time::timeout(PATIENCE, term.manager.executor.tell(&address, message.clone()));
         let error = match told.await {
             Ok(Ok(())) => return,
-            Ok(Err(error)) => error.0,
+            Ok(Err(error)) => error.to_string(),
             Err(_) => "it does not answer".to_owned(),
         };
         if !is_fresh() {

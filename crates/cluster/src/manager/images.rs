@@ -34,7 +34,7 @@ impl Images for ImagesService {
         status::subject(&request)?;
         let ImageRequest { id, name, layers } = request.into_inner();
         let archive = self.executor.export_image(&id, &name, layers).await;
-        let archive = archive.map_err(|error| status(Error::not_found(error.0)))?;
+        let archive = archive.map_err(|error| status(Error::not_found(error.to_string())))?;
         let parts = archive.map(|piece| match piece {
             Ok(bytes) => Ok(Payload { data: bytes.into() }),
             Err(error) => Err(status(Error::internal(error.to_string()))),

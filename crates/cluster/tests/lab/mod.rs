@@ -179,7 +179,7 @@ impl TaskController for PretendController {
 
     async fn prepare(&self) -> Result<(), TaskError> {
         if self.image().starts_with("reject") {
-            return Err(TaskError(format!("No such image: {}", self.image())));
+            return Err(std::io::Error::other(format!("No such image: {}", self.image())).into());
         }
         let mut all = self.containers.all.lock().unwrap();
         all.entry(self.context.task.id.clone()).or_insert_with(|| watch::Sender::new(Pretended::Created));
@@ -188,7 +188,7 @@ impl TaskController for PretendController {
 
     async fn start(&self) -> Result<(), TaskError> {
         let all = self.containers.all.lock().unwrap();
-        let state = all.get(&self.context.task.id).ok_or_else(|| TaskError("no container".into()))?;
+        let state = all.get(&self.context.task.id).ok_or_else(|| std::io::Error::other("no container"))?;
         if *state.borrow() == Pretended::Created {
             self.containers.starts.lock().unwrap().push(self.context.task.id.clone());
             let image = self.image();
@@ -199,11 +199,11 @@ impl TaskController for PretendController {
     }
 
     async fn wait(&self) -> Result<TaskExit, TaskError> {
-        let mut state = self.state().ok_or_else(|| TaskError("the container was removed".into()))?;
+        let mut state = self.state().ok_or_else(|| std::io::Error::other("the container was removed"))?;
         let ended = state.wait_for(|state| matches!(state, Pretended::Exited(_))).await;
         match ended.as_deref() {
             Ok(Pretended::Exited(code)) => Ok(TaskExit { code: *code }),
-            _ => Err(TaskError("the container was removed".into())),
+            _ => Err(std::io::Error::other("the container was removed").into()),
         }
     }
 

@@ -3,6 +3,7 @@
 use super::container::{
     self, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError,
 };
+use super::failure::Failure;
 use super::{OwnNetworks, RunLogs, find, functions, handover, hooks, listening};
 use crate::pull::Puller;
 use crate::telemetry::span::{self, Place, step};
@@ -18,6 +19,7 @@ use gantry_engine::{
 use gantry_model::container::MountSource;
 use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, Port};
 use gantry_model::digest::Digest;
+use gantry_model::error::chain;
 use gantry_model::function::Function;
 use gantry_model::id::ContainerId;
 use gantry_model::overlay::Transport;
@@ -43,8 +45,7 @@ impl Images {
     async fn ensure(&self, spec: &ContainerSpec) -> Result<(), TaskError> {
         let policy = spec.pull_policy.unwrap_or_default();
         if spec.image_id.is_empty() {
-            let pulled = self.puller.ensure(&spec.image, policy, spec.pull_auth.as_ref()).await;
-            return pulled.map_err(TaskError);
+            return Ok(self.puller.ensure(&spec.image, policy, spec.pull_auth.as_ref()).await?);
         }
         self.fetch(&spec.image_id, &spec.image).await
     }
@@ -57,14 +58,14 @@ impl Images {
         let policy =
             spec.pull_policy.filter(|policy| *policy == PullPolicy::Never).unwrap_or(PullPolicy::Missing);
         // The service's credentials are for the registry of its own image.
-        self.puller.ensure(image, policy, None).await.map_err(TaskError)
+        Ok(self.puller.ensure(image, policy, None).await?)
     }
 
     /// Gets an image from a manager's node, unless it is here. It gets the name, if that is not empty.
     async fn fetch(&self, id: &str, name: &str) -> Result<(), TaskError> {
         let fetched = self.puller.ensure_local(id, |layers| self.source.fetch(id, name, layers)).await;
         let name = if name.is_empty() { id } else { name };
-        fetched.map_err(|why| TaskError(format!("image {name} is not on this node, nor on a manager: {why}")))
+        fetched.map_err(|source| Failure::NoImage { name: name.to_owned(), source }.into())
     }
 }
 
@@ -76,8 +77,6 @@ const OTHERS: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(15);
 /// So many times another task may take the container's name at the same moment.
 const TRIES: u32 = 7;
-
-const STOPPED: &str = "the container was stopped by somebody else than the managers";
 
 /// One task's container.
 pub(super) struct Controller {
@@ -122,10 +121,6 @@ pub(super) fn company(engine: &Engine, service: &str, slot: u64) -> Result<Strin
     });
     let first = found.first().map(|view| view.id.to_string());
     first.ok_or_else(|| SpecError::Alone(service.to_owned()))
-}
-
-fn failed(error: gantry_engine::Error) -> TaskError {
-    TaskError(error.whole())
 }
 
 impl Controller {
@@ -198,7 +193,7 @@ impl Controller {
         let task = label(LABEL_TASK_NAME).unwrap_or_default();
         let holds_it = || self.engine.containers.get(holder.id.as_str()).is_ok_and(|now| now.name == name);
         match self.engine.containers.rename(holder.id.as_str(), task).await {
-            Err(error) if holds_it() => Err(failed(error)),
+            Err(error) if holds_it() => Err(error.into()),
             // The holder's own task may have given the name back meanwhile, or removed the container.
             _ => Ok(()),
         }
@@ -244,8 +239,7 @@ impl Controller {
     }
 
     fn needed(&self) -> Result<ContainerView, TaskError> {
-        self.view()
-            .ok_or_else(|| TaskError(format!("the container of task {} is gone", self.context.task.id)))
+        self.view().ok_or_else(|| Failure::Gone(self.context.task.id.clone()).into())
     }
 
     /// The ports on which the other containers of the service listen that run here. New ones may not have opened all.
@@ -317,7 +311,7 @@ impl Controller {
     /// Why a container has ended before it was ready.
     fn too_soon(&self, view: &ContainerView) -> TaskError {
         match self.engine.containers.was_stopped(view.id.as_str()) {
-            true => TaskError(STOPPED.to_owned()),
+            true => Failure::Stopped.into(),
             false => ended(view),
         }
     }
@@ -328,7 +322,7 @@ impl Controller {
             ("type".to_owned(), vec!["container".to_owned()]),
             ("container".to_owned(), vec![id.to_owned()]),
         ]);
-        self.engine.events(None, None, filters).map_err(failed)
+        self.engine.events(None, None, filters).map_err(TaskError::from)
     }
 
     /// Stops a container that is of no use any more.
@@ -345,26 +339,23 @@ impl Controller {
         let last = view.state.health.as_ref().and_then(|health| health.log.last());
         let output = last.map(|check| check.output.trim().to_owned()).unwrap_or_default();
         self.put_down(&view.id).await;
-        match output.as_str() {
-            "" => TaskError("task: unhealthy container".to_owned()),
-            output => TaskError(format!("task: unhealthy container: the last check said: {output}")),
-        }
+        Failure::Unhealthy { output }.into()
     }
 
     /// Waits for the container's end. `docker restart` is none.
     async fn ended(&self, id: &str) -> Result<TaskExit, TaskError> {
         loop {
-            let wait = self.engine.containers.wait(id, WaitCondition::NotRunning).map_err(failed)?;
-            let exit = wait.done().await.map_err(failed)?;
+            let wait = self.engine.containers.wait(id, WaitCondition::NotRunning)?;
+            let exit = wait.done().await?;
             let is_there = self.engine.containers.restarted(id).await.is_ok();
             if is_there && self.view().is_some_and(|view| view.state.status == ContainerStatus::Running) {
                 continue;
             }
             return match exit.error {
-                Some(error) if !error.is_empty() => Err(TaskError(error)),
-                _ if self.was_interrupted() => Err(TaskError("its machine went down".to_owned())),
+                Some(error) if !error.is_empty() => Err(Failure::Recorded(error).into()),
+                _ if self.was_interrupted() => Err(Failure::MachineDown.into()),
                 // The managers did not want that, so it is no success, whatever the exit code says.
-                _ if self.engine.containers.was_stopped(id) => Err(TaskError(STOPPED.to_owned())),
+                _ if self.engine.containers.was_stopped(id) => Err(Failure::Stopped.into()),
                 _ => Ok(TaskExit { code: i64::from(exit.code) }),
             };
         }
@@ -400,7 +391,7 @@ impl Controller {
     fn function(&self) -> Result<Option<Function>, TaskError> {
         let mut labels = self.spec().map(|spec| spec.labels.clone()).unwrap_or_default();
         labels.extend(self.context.task.service_labels.clone());
-        Function::of(&labels).map_err(TaskError)
+        Function::of(&labels).map_err(|why| Failure::FunctionLabels { why }.into())
     }
 
     /// Begins to take calls, if the service is a function and this was not done yet.
@@ -426,7 +417,7 @@ impl Controller {
         let networks = Arc::clone(&self.own_networks.networks);
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || networks.close_in_mesh(&addresses)).await
         {
-            tracing::warn!(error = TaskError::of(&error).0, "the mesh still leads to a task that is stopped");
+            tracing::warn!(error = chain(&error), "the mesh still leads to a task that is stopped");
         }
     }
 
@@ -444,8 +435,8 @@ impl Controller {
     /// The request for a usual container of the task.
     fn request(&self) -> Result<CreateRequest, TaskError> {
         let company = |service: &str| company(&self.engine, service, self.context.task.slot);
-        let request = container::request(&self.context, self.engine.config().api_socket.as_deref(), company);
-        let mut request = request.map_err(|error| TaskError::of(&error))?;
+        let mut request =
+            container::request(&self.context, self.engine.config().api_socket.as_deref(), company)?;
         let share = &self.context.task.assigned_generic_resources;
         if !share.is_empty() {
             request.spec.reserved_devices = super::generic::devices(share, &self.engine.devices());
@@ -456,9 +447,7 @@ impl Controller {
 
     /// Makes the container with all that it needs.
     async fn make(&self) -> Result<(), TaskError> {
-        let spec = self.spec().ok_or_else(|| {
-            TaskError(format!("task {} has no container specification", self.context.task.id))
-        })?;
+        let spec = self.spec().ok_or_else(|| Failure::NoSpec(self.context.task.id.clone()))?;
         self.images.ensure(spec).await?;
         self.own_networks.ensure(&self.context.task).await?;
         let mut request = self.request()?;
@@ -486,13 +475,13 @@ impl Controller {
                 let _creating = creating;
                 engine.containers.create(request).await
             };
-            match tokio::spawn(create).await.map_err(|error| TaskError::of(&error))? {
+            match tokio::spawn(create).await? {
                 Err(gantry_engine::Error::NameInUse { .. }) if tries < TRIES => {
                     // A container that is being renamed keeps its old name until the disk has the new one.
                     tokio::time::sleep(LOOK * (1 << tries)).await;
                     tries += 1;
                 }
-                created => break created.map_err(failed)?,
+                created => break created?,
             }
         };
         self.remember(created.id.as_str());
@@ -514,7 +503,7 @@ impl Controller {
         }
         if task.moved_from.is_some() && view.state.status == ContainerStatus::Running {
             // It has served a moment ago, and its first health check may be a long interval away.
-            return self.engine.containers.resume(view.id.as_str(), None).await.map_err(failed);
+            return self.engine.containers.resume(view.id.as_str(), None).await.map_err(TaskError::from);
         }
         handover::announce(&self.engine, &view).await?;
         match self.engine.containers.start(view.id.as_str()).await {
@@ -523,7 +512,7 @@ impl Controller {
                 hooks::after_start(&self.engine, view.id.as_str(), hooks).await?;
             }
             Err(error) if error.kind() == ErrorKind::NotModified => {}
-            Err(error) => return Err(failed(error)),
+            Err(error) => return Err(error.into()),
         }
         if self.function()?.is_some() {
             return self.open(&self.needed()?).await;
@@ -545,7 +534,7 @@ impl Controller {
     async fn erase(&self, view: &ContainerView) -> Result<(), TaskError> {
         let options = RemoveOptions { force: true, volumes: true, link: false };
         match self.engine.containers.remove(view.id.as_str(), options).await {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
             _ => handover::release(&self.engine, view).await,
         }
         Ok(())
@@ -580,9 +569,9 @@ impl Controller {
 /// Why a container that should run has ended.
 fn ended(view: &ContainerView) -> TaskError {
     match (view.state.error.as_str(), view.state.exit_code) {
-        ("", 0) => TaskError("task: the program ended before it was ready".to_owned()),
-        ("", code) => TaskError(format!("task: non-zero exit ({code})")),
-        (error, _) => TaskError(error.to_owned()),
+        ("", 0) => Failure::NeverReady.into(),
+        ("", code) => Failure::Exit(code).into(),
+        (error, _) => Failure::Recorded(error.to_owned()).into(),
     }
 }
 
@@ -625,7 +614,7 @@ impl TaskController for Controller {
             view = self.unhealthy(id.as_str()), if has_check => Err(Box::pin(self.give_up(&view)).await),
             () = self.abandoned(&owners) => {
                 Box::pin(self.put_down(&id)).await;
-                Err(TaskError("the container has ended whose namespaces this one shares".to_owned()))
+                Err(Failure::Abandoned.into())
             }
         }
     }
@@ -657,7 +646,7 @@ impl TaskController for Controller {
         match stopped {
             Ok(()) => Ok(()),
             Err(error) if matches!(error.kind(), ErrorKind::NotModified | ErrorKind::NotFound) => Ok(()),
-            Err(error) => Err(failed(error)),
+            Err(error) => Err(error.into()),
         }
     }
 

@@ -11,6 +11,7 @@ mod request;
 pub(crate) use request::LABEL_HOST;
 pub(super) use request::host;
 
+use super::failure::Failure;
 use call::{Call, Caller};
 use futures_util::StreamExt;
 use gantry_cluster::executor::TaskError;
@@ -86,9 +87,8 @@ impl Server {
     ) -> Result<Self, TaskError> {
         // Those of a daemon that died. Nobody waits for their answers.
         clear(engine, host).await;
-        let listener = socket(host).await.map_err(|error| {
-            TaskError(format!("take the calls of function {name} from its container: {error}"))
-        })?;
+        let listener =
+            socket(host).await.map_err(|source| Failure::FunctionSocket { name: name.to_owned(), source })?;
         let gateways = host.network.networks.values().filter_map(|membership| membership.endpoint.as_ref());
         let gateways = gateways.flat_map(|endpoint| &endpoint.addresses);
         let shared = Arc::new(Shared {
@@ -163,8 +163,7 @@ async fn socket(host: &ContainerView) -> io::Result<TcpListener> {
 async fn log(engine: &Engine, host: &ContainerView) -> Result<mpsc::Sender<bytes::Bytes>, TaskError> {
     let (sender, mut lines) = mpsc::channel::<bytes::Bytes>(LINES);
     let options = AttachOptions { stdin: true, stream: true, ..AttachOptions::default() };
-    let attached = engine.processes.attach(host.id.as_str(), options).await;
-    let mut attached = attached.map_err(|error| TaskError(error.whole()))?;
+    let mut attached = engine.processes.attach(host.id.as_str(), options).await?;
     tokio::spawn(async move {
         let Some(mut input) = attached.input.take() else { return };
         loop {

@@ -12,12 +12,14 @@
 mod folder;
 
 use super::container::LABEL_TASK_ID;
+use super::failure::Failure;
 use super::resident::post;
 use folder::{Folder, Mark, Outcome};
 use gantry_cluster::executor::TaskError;
 use gantry_engine::{ContainerView, Engine, ErrorKind};
 use gantry_model::container::{Berth, ContainerMount, ContainerStatus, MountSource, Propagation, Spec};
 use gantry_model::duration::nanos;
+use gantry_model::error::chain;
 use gantry_model::handover::{Ask, Transfer};
 use gantry_model::task::Task;
 use std::collections::BTreeMap;
@@ -108,10 +110,7 @@ pub(super) async fn announce(engine: &Engine, own: &ContainerView) -> Result<(),
     }
     let elders: Vec<Folder> = elders(engine, own).iter().filter_map(|view| folder_of(engine, view)).collect();
     let begun = tokio::task::spawn_blocking(move || folder.begin(&elders)).await;
-    let failed = |error: &(dyn std::error::Error + 'static)| {
-        TaskError(format!("begin the hand-over: {}", TaskError::of(error)))
-    };
-    begun.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
+    Ok(begun?.map_err(Failure::BeginHandover)?)
 }
 
 /// Leads a program that has started through its hand-over. Returns whether it has taken the state of a predecessor. After an
@@ -132,7 +131,7 @@ pub(super) async fn attend(
         Outcome::Taken => Ok(true),
         Outcome::Kept => {
             let why = why.unwrap_or_else(|| "one of the programs has given up".to_owned());
-            Err(TaskError(format!("hand-over: {why}")))
+            Err(Failure::Handover { why }.into())
         }
     }
 }
@@ -199,9 +198,7 @@ impl Attendant<'_> {
     /// Asks the old program, at most once.
     async fn ask(&self, old: &ContainerView) -> Result<(), String> {
         let failed = |why: String| format!("ask the old program: {why}");
-        if self.folder.outcome().is_some()
-            || !self.folder.note_asking().map_err(|e| failed(TaskError::of(&e).0))?
-        {
+        if self.folder.outcome().is_some() || !self.folder.note_asking().map_err(|e| failed(chain(&e)))? {
             return Ok(());
         }
         match label(old, LABEL_ASK).unwrap_or_default().parse().map_err(failed)? {

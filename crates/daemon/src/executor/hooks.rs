@@ -1,8 +1,9 @@
 //! Programs that run in a task's container after its start and before its end.
 
+use super::failure::Failure;
 use futures_util::StreamExt;
 use gantry_cluster::executor::TaskError;
-use gantry_engine::{Engine, Error, ExecSpec, ExecStart};
+use gantry_engine::{Engine, ExecSpec, ExecStart};
 use gantry_model::container::StopTimeout;
 use gantry_model::service::Hook;
 use std::time::Duration;
@@ -40,7 +41,7 @@ pub(super) async fn before_stop(
     let all = async {
         for hook in hooks {
             if let Err(error) = run(engine, container, hook).await {
-                tracing::warn!(container, error = error.0, "a program before the end of a task");
+                tracing::warn!(container, error = error.to_string(), "a program before the end of a task");
             }
         }
     };
@@ -51,7 +52,7 @@ pub(super) async fn before_stop(
 
 async fn run(engine: &Engine, container: &str, hook: &Hook) -> Result<(), TaskError> {
     let line = hook.command.join(" ");
-    let failed = |error: Error| TaskError(format!("hook {line:?}: {}", error.whole()));
+    let failed = |source| Failure::Hook { line: line.clone(), source };
     let spec = ExecSpec {
         cmd: hook.command.clone(),
         env: hook.env.clone(),
@@ -72,10 +73,11 @@ async fn run(engine: &Engine, container: &str, hook: &Hook) -> Result<(), TaskEr
             said.drain(..said.len().saturating_sub(TOLD));
         }
     }
-    let said = String::from_utf8_lossy(&said).trim().to_owned();
-    match (engine.processes.wait(&exec).await.map_err(failed)?, said.as_str()) {
-        (0, _) => Ok(()),
-        (code, "") => Err(TaskError(format!("hook {line:?}: exit code {code}"))),
-        (code, said) => Err(TaskError(format!("hook {line:?}: exit code {code}: {said}"))),
+    match engine.processes.wait(&exec).await.map_err(failed)? {
+        0 => Ok(()),
+        code => {
+            Err(Failure::HookExit { line, code, output: String::from_utf8_lossy(&said).trim().to_owned() }
+                .into())
+        }
     }
 }

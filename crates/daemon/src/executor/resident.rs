@@ -3,6 +3,7 @@
 //! What the host writes meanwhile is the log of the attempt. If nobody waits for the answer any more, the host is stopped, and
 //! its service replaces it. Otherwise it would work on beside the next call, which would get this one's answer.
 
+use super::failure::Failure;
 use super::find;
 use super::run_logs::{RunLogs, Writer};
 use bytes::Bytes;
@@ -93,7 +94,7 @@ impl Caller {
                 let status = output.during(post(host.state.pid, *port, path, message)).await;
                 status.map(|status| match status.is_success() {
                     true => Ok(TaskExit { code: 0 }),
-                    false => Err(TaskError(format!("POST {path} was answered with {status}"))),
+                    false => Err(Failure::Answer { path: path.clone(), status }.into()),
                 })
             }
         };
@@ -258,14 +259,14 @@ impl TaskController for Caller {
 
     async fn wait(&self) -> Result<TaskExit, TaskError> {
         if self.stage() == Stage::Inherited {
-            return Err(TaskError("the daemon of its node has restarted during the call".to_owned()));
+            return Err(Failure::Restarted.into());
         }
         let error = match self.host().filter(|host| host.state.status != ContainerStatus::Exited) {
             Some(host) => match self.call(&host).await {
                 Ok(answer) => return answer,
-                Err(error) => TaskError::of(&error).0,
+                Err(error) => Failure::Call(error),
             },
-            None => format!("it had ended before (see: gantry service logs {})", self.task.service_name),
+            None => Failure::ResidentEnded { service: self.task.service_name.clone() },
         };
         let was_stopped = |host: ContainerView| {
             host.has_lost_lease()
@@ -274,16 +275,16 @@ impl TaskController for Caller {
         };
         if self.host().is_none_or(was_stopped) {
             self.reach(Stage::Interrupted);
-            return Err(TaskError("its container was stopped".to_owned()));
+            return Err(Failure::ResidentStopped.into());
         }
-        Err(TaskError(format!("call its container: {error}")))
+        Err(error.into())
     }
 
     async fn stop(&self) -> Result<(), TaskError> {
         let Some(host) = self.host().filter(|_| self.stage() != Stage::Idle) else { return Ok(()) };
         match self.engine.containers.stop(host.id.as_str(), None, None).await {
             Err(error) if !matches!(error.kind(), ErrorKind::NotModified | ErrorKind::NotFound) => {
-                Err(TaskError(error.whole()))
+                Err(error.into())
             }
             _ => Ok(()),
         }

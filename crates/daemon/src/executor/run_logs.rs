@@ -5,9 +5,11 @@
 //! (1), a length (4), and so many bytes. Numbers are little-endian.
 
 use super::container::{LABEL_RUN, LABEL_TASK_ID};
+use super::failure::Failure;
 use futures_util::{StreamExt, stream};
 use gantry_cluster::executor::{LogChunk, LogOptions, LogSource, LogStream, TaskError};
 use gantry_engine::{ContainerView, Engine, ErrorKind, LogLine, StdStream};
+use gantry_model::error::chain;
 use gantry_model::job::RunId;
 use gantry_model::task::Task;
 use jiff::Timestamp;
@@ -50,7 +52,7 @@ impl RunLogs {
             return;
         };
         if let Err(error) = self.copy(engine, view, &self.0.join(format!("{run}.{task}"))).await {
-            tracing::warn!(container = view.name, error = TaskError::of(&error).0, "keep the log of a run");
+            tracing::warn!(container = view.name, error = chain(&error), "keep the log of a run");
         }
     }
 
@@ -113,7 +115,7 @@ impl Writer {
 }
 
 async fn lines(path: &Path, options: LogOptions) -> Result<LogStream, TaskError> {
-    let failed = |error: io::Error| TaskError(format!("read the log of a run: {error}"));
+    let failed = |error| TaskError::from(Failure::RunLog(error));
     let file = match File::open(path).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(stream::empty().boxed()),
         file => BufReader::new(file.map_err(failed)?),

@@ -1,6 +1,7 @@
 //! A task that a service might have, to learn whether a node could run it.
 
 use super::container::{self, COMPANION, LABEL_TASK_ID, SpecError};
+use super::failure::Failure;
 use gantry_cluster::executor::{TaskContext, TaskError};
 use gantry_compose::application::LABEL_PROJECT;
 use gantry_engine::{CreateRequest, Engine};
@@ -31,25 +32,24 @@ pub struct Candidate {
 impl Candidate {
     /// Why this node could run none of its tasks, whatever the image holds.
     pub async fn refusal(self, engine: &Engine, networks: &Networks) -> Option<String> {
-        self.check(engine, networks).await.err().map(|error| error.0)
+        self.check(engine, networks).await.err().map(|error| error.to_string())
     }
 
     async fn check(self, engine: &Engine, networks: &Networks) -> Result<(), TaskError> {
-        let request = request(self.service, engine.config().api_socket.as_deref());
-        let request = request.map_err(|error| TaskError::of(&error))?;
+        let request = request(self.service, engine.config().api_socket.as_deref())?;
         check_name(engine, &request)?;
         check_ports(engine, networks, &request.spec)?;
         self.containers.iter().try_for_each(|name| check_shared(engine, &request.spec, name))?;
         for name in &self.parent_links {
-            networks.check_parent_link(name).map_err(|error| TaskError::of(&error))?;
+            networks.check_parent_link(name)?;
         }
-        engine.containers.check(request).await.map_err(|error| TaskError(error.whole()))
+        engine.containers.check(request).await.map_err(TaskError::from)
     }
 }
 
 /// Refuses a container that is missing, or that does not run although its namespaces are asked for.
 fn check_shared(engine: &Engine, spec: &Spec, name: &str) -> Result<(), TaskError> {
-    let refuse = |why: &str| Err(TaskError(format!("container:{name} {why}")));
+    let refuse = |why| Err(Failure::Shared { name: name.to_owned(), why }.into());
     let Ok(other) = engine.containers.get(name) else {
         return refuse("does not exist, and no service has that name");
     };
@@ -75,7 +75,7 @@ fn check_name(engine: &Engine, request: &CreateRequest) -> Result<(), TaskError>
             && labels.get(LABEL_PROJECT) == request.spec.program.labels.get(LABEL_PROJECT)
     };
     match holder.is_some_and(|view| !is_related(&view.spec.program.labels)) {
-        true => Err(TaskError(format!("the container name {name} is in use outside this application"))),
+        true => Err(Failure::NameInUse(name.to_owned()).into()),
         false => Ok(()),
     }
 }
@@ -95,7 +95,7 @@ fn check_ports(engine: &Engine, networks: &Networks, spec: &Spec) -> Result<(), 
     fixed_ports(spec)
         .filter(|(protocol, port, _)| !of_tasks.contains(&(*protocol, *port)))
         .try_for_each(|(protocol, port, address)| networks.check_mesh_port(protocol, port, address))
-        .map_err(|error| TaskError::of(&error))
+        .map_err(TaskError::from)
 }
 
 /// The ports of the host that a container asks for by their numbers.

@@ -73,7 +73,7 @@ async fn create(daemon: Shared, actor: Actor, call: Call, Json(mut body): Json<S
         }
     }
     let request = executor::single(&daemon.engine, body.service, asked, &state, &daemon.name);
-    let request = request.map_err(|error| ApiError::bad_request(error.0))?;
+    let request = request.map_err(|error| ApiError::bad_request(error.to_string()))?;
     let created = admission::container::create(&daemon, &actor, request).await?;
     let answer = CreateResponse { id: created.id.to_string(), warnings: created.warnings };
     stream::with_status(StatusCode::CREATED, &answer)

@@ -139,9 +139,12 @@ pub async fn step<T, E>(
 }
 
 /// Pulls an image as a span of its own, which says why that failed.
-pub async fn pull<T, E: Display>(image: &str, work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+pub async fn pull<T, E: std::error::Error>(
+    image: &str,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
     let fields = [("container.image.name", image)];
-    within(Place::present(), "pull image", &fields, ToString::to_string, work).await
+    within(Place::present(), "pull image", &fields, |error| gantry_model::error::chain(error), work).await
 }
 
 /// Does work that was caused elsewhere. `reason` says what may be told of a failure.
