@@ -29,6 +29,8 @@ pub const CASES: &[Case<Bench>] = &[
         "an_image_that_is_pushed_later_still_says_how_it_was_made",
         an_image_that_is_pushed_later_still_says_how_it_was_made,
     ),
+    ("what_has_no_effect_is_told", what_has_no_effect_is_told),
+    ("the_client_says_whether_platforms_have_folders", the_client_says_whether_platforms_have_folders),
     ("a_client_learns_the_image", a_client_learns_the_image),
     ("images_for_several_platforms_leave_together", images_for_several_platforms_leave_together),
 ];
@@ -66,6 +68,39 @@ fn images_become_archives_that_can_be_loaded(bench: &Bench) {
             assert_eq!(docker.ok(&format!("run --rm packed:{kind} cat /f")), "packed");
             docker.ok(&format!("rmi packed:{kind}"));
         }
+    }
+}
+
+fn what_has_no_effect_is_told(bench: &Bench) {
+    let project = Project::new(&format!("FROM {IMAGE}\nRUN [ $(hostname) = mine ]\n"));
+    let told = |docker: &Docker, flags: &str| {
+        project.build(docker, &format!("--build-arg BUILDKIT_SANDBOX_HOSTNAME=mine {flags}"))
+    };
+    for docker in [bench.docker(), bench.gantry()] {
+        let cache = told(&docker, "--cache-to type=gha,url=http://127.0.0.1:1,token=t");
+        assert!(cache.contains("type gha has no effect"), "{cache}");
+        let plain = told(&docker, "-t told");
+        assert!(!plain.contains("no effect"), "{plain}");
+    }
+    let attribute = told(&bench.docker(), "-o type=image,name=told,store=false");
+    assert!(attribute.contains("store=false has no effect"), "{attribute}");
+}
+
+fn the_client_says_whether_platforms_have_folders(bench: &Bench) {
+    let project =
+        Project::new("FROM scratch\nARG TARGETARCH\nARG NAME=$TARGETARCH\nCOPY f /bin/$NAME\n").with("f", "");
+    let folder = bench.nodes.path("split");
+    let (to, both) =
+        (format!("dest={},platform-split", folder.display()), "--platform linux/amd64,linux/arm64");
+    project.build(&bench.docker(), &format!("{both} -o type=local,{to}=false"));
+    project.build(&bench.docker(), &format!("--platform linux/s390x -o type=local,{to}=true"));
+    for file in ["bin/amd64", "bin/arm64", "linux_s390x/bin/s390x"] {
+        assert!(folder.join(file).exists(), "{file}");
+    }
+    for kind in ["local", "tar"] {
+        let output = format!("type={kind},platform-split=false,dest={}", folder.join(kind).display());
+        let clash = project.try_build(&bench.docker(), &format!("{both} --build-arg NAME=same -o {output}"));
+        assert!(clash.code != 0 && clash.err.contains("several have /bin/same"), "{}", clash.err);
     }
 }
 

@@ -14,6 +14,8 @@ pub struct Exporter {
     pub number: u32,
     /// Where the result goes.
     pub target: Target,
+    /// Whether the files of each platform have a folder of their own; `None`: if there are several.
+    pub splits_platforms: Option<bool>,
     /// Details, in the words of `--output`.
     pub attributes: BTreeMap<String, String>,
 }
@@ -90,7 +92,8 @@ impl Exporter {
             "docker" => Target::Image { layout: Layout::Docker, names: names()? },
             kind => return Err(InvalidExporter::Kind(kind.chars().take(100).collect())),
         };
-        Ok(Exporter { number, target, attributes })
+        let splits_platforms = attributes.contains_key("platform-split").then(|| is_true("platform-split"));
+        Ok(Exporter { number, target, splits_platforms, attributes })
     }
 }
 

@@ -29,6 +29,7 @@ mod export;
 mod failure;
 pub mod here;
 mod history;
+mod ignored;
 mod recipe;
 mod running;
 mod steps;

@@ -80,6 +80,9 @@ const LLB: &[&str] = &[
     "exporter.multiple",
     "exporter.sourcedateepoch",
     "gc.freespacefilter",
+    // Without these, buildx drops such a cache in silence. With them, the backend can say that it has no effect.
+    "cache.gha",
+    "cache.s3",
 ];
 
 impl<B: Backend> Server<B> {

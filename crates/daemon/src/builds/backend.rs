@@ -5,7 +5,7 @@ use super::export::Export;
 use super::history::History;
 use super::recipe::platforms;
 use super::running::Running;
-use super::{Node, cache, check, exchange, steps};
+use super::{Node, cache, check, ignored, steps};
 use crate::daemon::Daemon;
 use crate::rights::Actor;
 use crate::rights::admission::build::{Pass, decide};
@@ -13,8 +13,8 @@ use crate::telemetry::span::Place;
 use gantry_builder::Journal;
 use gantry_builder::files::contexts::Context;
 use gantry_buildkit::{
-    Answer, Build, Change, Exported, Exporter, Failure, Image, Options, Prune, Query, Record, Request,
-    Source, Subject, Target, Usage, Worker,
+    Answer, Build, Change, Exported, Failure, Image, Options, Prune, Query, Record, Request, Source, Subject,
+    Target, Usage, Worker,
 };
 use gantry_model::build::Event;
 use gantry_rights::{Act, Kind, Verb};
@@ -137,7 +137,8 @@ impl gantry_buildkit::Backend for Backend {
         let (node, pass) = (&self.daemon.node, self.pass(build, &request.options)?);
         self.history.follow(build);
         let journal = journal(build);
-        tell_of_what_is_ignored(build, &request.options, &journal);
+        ignored::tell(build.order(), &request.options, &journal);
+        ignored::tell_of_statements(build.order(), &request.options, &journal);
         let others = request.inputs.into_iter().map(|(id, image)| Ok((id, image.output.image()?.0.clone())));
         let others = others.collect::<Result<BTreeMap<_, _>, Failure>>()?;
         let logins = self.logins.get().cloned().unwrap_or_default();
@@ -233,37 +234,5 @@ impl gantry_buildkit::Backend for Backend {
 
     async fn replay(&self, build: &str) -> Option<Vec<Event>> {
         self.history.news(build)
-    }
-}
-
-/// Says what has no effect.
-fn tell_of_what_is_ignored(build: &Build, options: &Options, journal: &Journal) {
-    let caches = exchange::unknown(options, &build.order().cache_to).map(|kind| {
-        let short = format!("a build cache of type {kind} has no effect here");
-        (short, "Use type=registry, type=local or type=inline.")
-    });
-    let attributes = build.order().exporters.iter().flat_map(|exporter| &exporter.attributes);
-    let attributes = attributes.filter_map(|(name, value)| {
-        let detail = match (name.as_str(), value.as_str()) {
-            (name, value) if name.contains("compression") && value != "gzip" => {
-                "Layers are compressed with gzip when they are pushed."
-            }
-            (name, _) if name.starts_with("annotation") => {
-                "Images built here have labels, and no annotations."
-            }
-            ("platform-split", "false") => "Several platforms have a folder each.",
-            _ => return None,
-        };
-        Some((format!("{name}={value} has no effect here"), detail))
-    });
-    let is_image =
-        |exporter: &Exporter| matches!(exporter.target, Target::Images { .. } | Target::Image { .. });
-    let is_asked = options.attestations.values().any(|wanted| !wanted.contains("inline-only=true"));
-    let unsaid = (is_asked && !build.order().exporters.iter().any(is_image)).then(|| {
-        let short = "--provenance and --sbom have no effect on a build that gives no image".to_owned();
-        (short, "Images have the statements. Use -t, --push or -o type=oci.")
-    });
-    for (short, detail) in caches.chain(attributes).chain(unsaid) {
-        journal.warn(short, detail);
     }
 }

@@ -8,7 +8,7 @@ use super::failure::of_session;
 use super::{Node, attest, exchange};
 use crate::rights::admission::build::Pass;
 use bytes::Bytes;
-use files::{Listing, in_folders};
+use files::{Listing, in_folders, share_a_folder};
 use gantry_builder::error::Cause;
 use gantry_builder::journal::Entry;
 use gantry_builder::{Built, CachePlace, Journal, Result};
@@ -23,6 +23,7 @@ use gantry_model::reference::Reference;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -93,8 +94,8 @@ impl Export<'_> {
                 }
                 Ok(())
             }
-            Target::Directory => self.send_directory(exporter.number, images).await,
-            Target::Archive => self.send_archive(exporter.number, images).await,
+            Target::Directory => self.send_directory(exporter.number, in_folders(images, exporter)).await,
+            Target::Archive => self.send_archive(exporter.number, in_folders(images, exporter)).await,
             Target::Image { names, .. } => self.send_image(exporter.number, images, names).await,
             Target::Blobs { names } => {
                 let top = self.send_blobs(images, names).await?;
@@ -124,10 +125,9 @@ impl Export<'_> {
         Ok(pushed)
     }
 
-    async fn send_directory(&self, number: u32, images: &[Arc<Built>]) -> Result<()> {
+    async fn send_directory(&self, number: u32, images: Vec<(PathBuf, Arc<Built>)>) -> Result<()> {
         let session = self.build.session().await.map_err(|error| of_session(&error))?;
         let builder = self.node.builder.clone();
-        let images = images.to_vec();
         let runtime = tokio::runtime::Handle::current();
         let sending = move || {
             let mut listing = Listing::open(&builder, &images)?;
@@ -137,11 +137,15 @@ impl Export<'_> {
         sent.map_err(|_| gantry_builder::Error::from(Cause::Cancelled("sending a directory")))?
     }
 
-    async fn send_archive(&self, number: u32, images: &[Arc<Built>]) -> Result<()> {
-        let (builder, images) = (self.node.builder.clone(), images.to_vec());
+    async fn send_archive(&self, number: u32, images: Vec<(PathBuf, Arc<Built>)>) -> Result<()> {
+        let builder = self.node.builder.clone();
         let content = in_pieces(move |out| {
+            if share_a_folder(&images) {
+                // This refuses a file that would hide another one.
+                Listing::open(&builder, &images).map_err(io::Error::other)?;
+            }
             let mut shown = Vec::new();
-            for (folder, image) in in_folders(&images) {
+            for (folder, image) in images {
                 let place = builder.show(&image.layers).map_err(io::Error::other)?;
                 let root = Root::open(place.path()).map_err(io::Error::other)?;
                 shown.push((folder, image.epoch.map(Timestamp::as_second), root, place));

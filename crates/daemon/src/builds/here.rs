@@ -7,7 +7,7 @@ mod folder;
 pub use files::{Source, read_order};
 
 use super::recipe::{Recipe, ignored_of, keeps_git, platforms, text_of};
-use super::{Node, attest, check, exchange, steps};
+use super::{Node, attest, check, exchange, ignored, steps};
 use crate::daemon::Daemon;
 use crate::http::ApiError;
 use crate::pull::registry_auth;
@@ -178,6 +178,7 @@ async fn run(recipe: &Recipe, inputs: &Arc<Here>, names: &[Reference], journal: 
         cache_to: inputs.order.cache_to.iter().map(outside).collect(),
         ..gantry_buildkit::Order::default()
     };
+    ignored::tell(&order, options, &journal);
     let mut images = Vec::new();
     for platform in platforms(options) {
         let request = recipe.request(options, &order, &platform)?;

@@ -175,7 +175,12 @@ fn surroundings(options: &Options, order: &Order) -> Surroundings {
             Network::Host => NetworkMode::Host,
             Network::None => NetworkMode::None,
         },
-        hostname: options.hostname.clone().unwrap_or_default(),
+        hostname: options
+            .build_args
+            .get("BUILDKIT_SANDBOX_HOSTNAME")
+            .or(options.hostname.as_ref())
+            .cloned()
+            .unwrap_or_default(),
         shm_size: options.shm_size,
         resources: resources(options),
         allows_host_network: options.network == Network::Host || order.entitlements.contains("network.host"),

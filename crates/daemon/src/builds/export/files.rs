@@ -2,6 +2,7 @@
 
 use gantry_builder::error::Cause;
 use gantry_builder::{Builder, Built, Result, Shown};
+use gantry_buildkit::Exporter;
 use gantry_buildkit::session::Tree;
 use gantry_images::pack::{Found, walk};
 use gantry_linux::root::{Links, Root};
@@ -24,9 +25,9 @@ pub(super) struct Content(usize, PathBuf);
 
 impl Listing {
     /// Mounts the images and lists their files. Blocks.
-    pub fn open(builder: &Builder, images: &[Arc<Built>]) -> Result<Listing> {
+    pub fn open(builder: &Builder, images: &[(PathBuf, Arc<Built>)]) -> Result<Listing> {
         let (mut mounted, mut entries) = (Vec::new(), Vec::new());
-        for (index, (folder, image)) in in_folders(images).into_iter().enumerate() {
+        for (index, (folder, image)) in images.iter().enumerate() {
             let shown = builder.show(&image.layers)?;
             let failed = |error: &dyn std::error::Error| {
                 Cause::Client(format!("list the files of the image: {}", gantry_model::error::chain(error)))
@@ -37,24 +38,46 @@ impl Listing {
             if !folder.as_os_str().is_empty() {
                 entries.push((entry(folder.clone(), Kind::Directory, 0o755), None));
             }
-            list(&root, &folder, index, &found, &mut entries);
+            list(&root, folder, index, &found, &mut entries);
             if let Some(epoch) = image.epoch {
                 entries[first..].iter_mut().for_each(|(entry, _)| entry.modified = epoch);
             }
             mounted.push((root, shown));
         }
+        if share_a_folder(images) {
+            merge(&mut entries)?;
+        }
         Ok(Listing { images: mounted, entries: entries.into_iter() })
     }
 }
 
+/// Whether the files of several platforms go to the same place.
+pub(super) fn share_a_folder(images: &[(PathBuf, Arc<Built>)]) -> bool {
+    matches!(images, [(one, _), (other, _), ..] if one == other)
+}
+
+/// Makes one list of those of several platforms, which may have only folders in common.
+fn merge(entries: &mut Vec<(Entry, Option<Content>)>) -> Result<()> {
+    entries.sort_by(|(one, _), (other, _)| one.path.cmp(&other.path));
+    entries.dedup_by(|(one, _), (other, _)| {
+        one.path == other.path && matches!((&one.kind, &other.kind), (Kind::Directory, Kind::Directory))
+    });
+    let Some(pair) = entries.windows(2).find(|pair| pair[0].0.path == pair[1].0.path) else { return Ok(()) };
+    let path = pair[0].0.path.display();
+    Err(Cause::Client(format!(
+        "put the platforms into one folder (platform-split=false): several have /{path}"
+    ))
+    .into())
+}
+
 /// The images of a build, each with the folder for its files. Several platforms have a folder each, such as
-/// `linux_amd64`.
-pub(super) fn in_folders(images: &[Arc<Built>]) -> Vec<(PathBuf, &Arc<Built>)> {
-    let folder = |image: &Built| match images {
-        [_] => PathBuf::new(),
-        _ => PathBuf::from(image.platform.to_string().replace('/', "_")),
+/// `linux_amd64`, unless `platform-split` says otherwise.
+pub(super) fn in_folders(images: &[Arc<Built>], exporter: &Exporter) -> Vec<(PathBuf, Arc<Built>)> {
+    let folder = |image: &Built| match exporter.splits_platforms.unwrap_or(images.len() > 1) {
+        true => PathBuf::from(image.platform.to_string().replace('/', "_")),
+        false => PathBuf::new(),
     };
-    let mut images: Vec<_> = images.iter().map(|image| (folder(image), image)).collect();
+    let mut images: Vec<_> = images.iter().map(|image| (folder(image), Arc::clone(image))).collect();
     images.sort_by(|one, other| one.0.cmp(&other.0));
     images
 }

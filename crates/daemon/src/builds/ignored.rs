@@ -1,0 +1,42 @@
+//! Warnings about what a client asks for, and what has no effect here.
+
+use super::exchange;
+use gantry_builder::Journal;
+use gantry_buildkit::{Exporter, Options, Order, Target};
+
+/// Tells of caches and of the attributes of outputs.
+pub(super) fn tell(order: &Order, options: &Options, journal: &Journal) {
+    for kind in exchange::unknown(options, &order.cache_to) {
+        let short = format!("a build cache of type {kind} has no effect here");
+        journal.warn(short, "Use type=registry, type=local or type=inline.");
+    }
+    for (name, value) in order.exporters.iter().flat_map(|exporter| &exporter.attributes) {
+        if let Some(detail) = instead_of(name, value) {
+            journal.warn(format!("{name}={value} has no effect here"), detail);
+        }
+    }
+}
+
+/// Tells of statements that no output takes.
+pub(super) fn tell_of_statements(order: &Order, options: &Options, journal: &Journal) {
+    let is_image = |exporter: &Exporter| !matches!(exporter.target, Target::Directory | Target::Archive);
+    let is_asked = options.attestations.values().any(|wanted| !wanted.contains("inline-only=true"));
+    if is_asked && !order.exporters.iter().any(is_image) {
+        let short = "--provenance and --sbom have no effect on a build that gives no image".to_owned();
+        journal.warn(short, "Images have the statements. Use -t, --push or -o type=oci.");
+    }
+}
+
+/// What happens in place of an attribute of an output; `None` if the client gets what it asks for.
+fn instead_of(name: &str, value: &str) -> Option<&'static str> {
+    match (name, value) {
+        ("name" | "push" | "tar" | "dest" | "rewrite-timestamp" | "platform-split", _) => None,
+        ("store" | "oci-mediatypes", "true") | ("compression", "gzip") => None,
+        // Clients add these by themselves.
+        ("unpack" | "prefer-image-digest" | "attestation-inline" | "buildinfo-attrs", _) => None,
+        ("store", _) => Some("The node keeps the image."),
+        _ if name.contains("compression") => Some("Layers are compressed with gzip when they are pushed."),
+        _ if name.starts_with("annotation") => Some("Images built here have labels, and no annotations."),
+        _ => Some("Outputs take name, push, dest, tar, rewrite-timestamp and platform-split."),
+    }
+}
