@@ -62,10 +62,15 @@ fn images_become_archives_that_can_be_loaded(bench: &Bench) {
     for docker in [bench.docker(), bench.gantry()] {
         for kind in ["docker", "oci"] {
             let archive = bench.nodes.path("image.tar").display().to_string();
-            project.build(&docker, &format!("-o type={kind},dest={archive},name=packed:{kind}"));
+            project.build(
+                &docker,
+                &format!("-o type={kind},dest={archive},name=packed:{kind} --iidfile {archive}.id"),
+            );
             let loaded = docker.ok(&format!("load -i {archive}"));
             assert!(loaded.contains(&format!("packed:{kind}")), "{loaded}");
             assert_eq!(docker.ok(&format!("run --rm packed:{kind} cat /f")), "packed");
+            let id = docker.ok(&format!("images -q --no-trunc packed:{kind}"));
+            assert_eq!(std::fs::read_to_string(format!("{archive}.id")).ok(), Some(id));
             docker.ok(&format!("rmi packed:{kind}"));
         }
     }

@@ -18,7 +18,7 @@ use gantry_images::oci::Descriptor;
 use gantry_images::pack::{Branch, pack_branches};
 use gantry_images::save::in_pieces;
 use gantry_linux::root::Root;
-use gantry_model::digest::ImageId;
+use gantry_model::digest::{Digest, ImageId};
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
@@ -96,7 +96,14 @@ impl Export<'_> {
             }
             Target::Directory => self.send_directory(exporter.number, in_folders(images, exporter)).await,
             Target::Archive => self.send_archive(exporter.number, in_folders(images, exporter)).await,
-            Target::Image { names, .. } => self.send_image(exporter.number, images, names).await,
+            Target::Image { names, .. } => {
+                let id = self.send_image(exporter.number, images, names).await?;
+                // What a registry knows goes first.
+                if exported.digest.is_none() {
+                    (exported.digest, exported.config_digest, exported.names) = (id, id, names.clone());
+                }
+                Ok(())
+            }
             Target::Blobs { names } => {
                 let top = self.send_blobs(images, names).await?;
                 (exported.digest, exported.descriptor) = (Some(top.digest), serde_json::to_value(top).ok());
@@ -160,10 +167,17 @@ impl Export<'_> {
         self.send_file(number, content).await
     }
 
-    async fn send_image(&self, number: u32, images: &[Arc<Built>], names: &[Reference]) -> Result<()> {
+    /// Gives the id of the first image.
+    async fn send_image(
+        &self,
+        number: u32,
+        images: &[Arc<Built>],
+        names: &[Reference],
+    ) -> Result<Option<Digest>> {
         let lent = self.node.lend(self.pass, images, &attest::wanted(self.client.options())?).await?;
         let content = self.node.images.save_as(&lent.ids, names, BTreeSet::new())?;
-        self.send_file(number, content).await
+        self.send_file(number, content).await?;
+        Ok(lent.ids.first().map(|id| id.digest()))
     }
 
     /// Gives the descriptor of the image's manifest or index.
