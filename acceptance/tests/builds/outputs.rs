@@ -31,6 +31,8 @@ pub const CASES: &[Case<Bench>] = &[
     ),
     ("what_has_no_effect_is_told", what_has_no_effect_is_told),
     ("the_client_says_whether_platforms_have_folders", the_client_says_whether_platforms_have_folders),
+    ("each_output_has_its_own_names", each_output_has_its_own_names),
+    ("an_archive_has_all_platforms", an_archive_has_all_platforms),
     ("a_client_learns_the_image", a_client_learns_the_image),
     ("images_for_several_platforms_leave_together", images_for_several_platforms_leave_together),
 ];
@@ -106,6 +108,47 @@ fn the_client_says_whether_platforms_have_folders(bench: &Bench) {
         let output = format!("type={kind},platform-split=false,dest={}", folder.join(kind).display());
         let clash = project.try_build(&bench.docker(), &format!("{both} --build-arg NAME=same -o {output}"));
         assert!(clash.code != 0 && clash.err.contains("several have /bin/same"), "{}", clash.err);
+    }
+}
+
+fn each_output_has_its_own_names(bench: &Bench) {
+    let project = Project::new("FROM scratch\nCOPY f /f\n").with("f", "names");
+    for (client, docker) in [("stock", bench.docker()), ("own", bench.gantry())] {
+        let (name, archive) = (
+            format!("{}/{client}", bench.nodes.registry()),
+            bench.nodes.path("names.tar").display().to_string(),
+        );
+        let outputs = [
+            format!("image,name={name}-public,push=true"),
+            format!("image,name={name}-kept,push=false"),
+            format!("docker,name={name}-packed,dest={archive}"),
+        ];
+        project.build(&docker, &outputs.map(|output| format!("-o type={output}")).join(" "));
+        let works = |act: &str| {
+            ["public", "kept", "packed"].map(|end| docker.try_run([act, &format!("{name}-{end}")]).code == 0)
+        };
+        assert_eq!(
+            (works("inspect"), works("pull")),
+            ([true, true, false], [true, false, false]),
+            "{client}"
+        );
+        assert_eq!(
+            docker.ok(&format!("load -q -i {archive}")),
+            format!("Loaded image: {name}-packed:latest")
+        );
+    }
+}
+
+fn an_archive_has_all_platforms(bench: &Bench) {
+    let project = Project::new("FROM scratch\nLABEL archived=all\nCOPY f /f\n").with("f", "all");
+    let (docker, archive) = (bench.gantry(), bench.nodes.path("all.tar").display().to_string());
+    project
+        .build(&docker, &format!("--platform linux/amd64,linux/arm64 -o type=oci,name=all,dest={archive}"));
+    assert_eq!(docker.ok("images -aq -f label=archived=all"), "");
+    docker.ok(&format!("load -i {archive}"));
+    for platform in ["linux/amd64", "linux/arm64"] {
+        let container = docker.ok(&format!("create --pull never --platform {platform} all /f"));
+        docker.ok(&format!("rm {container}"));
     }
 }
 

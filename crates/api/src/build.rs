@@ -38,10 +38,19 @@ pub struct BuildOrder {
     pub names: Vec<String>,
     /// Whether it is pushed to the registries of its names.
     pub push: bool,
+    /// Without that, those of its names under which it is pushed.
+    pub push_only: Vec<String>,
     /// `--cache-to`. Those of `--cache-from` are an option.
     pub cache_to: Vec<Cache>,
     /// The folders of caches of type `local`, by their paths.
     pub caches: BTreeMap<String, Folder>,
+}
+
+impl BuildOrder {
+    /// Whether the image is pushed under one of its names.
+    pub fn pushes(&self, name: &str) -> bool {
+        self.push || self.push_only.iter().any(|only| only == name)
+    }
 }
 
 /// A build cache outside the daemon.
@@ -89,6 +98,9 @@ pub struct Folder {
 pub struct BuiltImage {
     /// Its id.
     pub id: String,
+    /// The ids of the images for its other platforms.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<String>,
     /// The digest that registries have, if it was pushed.
     pub pushed: Option<String>,
     /// The descriptors of caches that the build left in folders, by their paths.

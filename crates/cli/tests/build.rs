@@ -172,7 +172,12 @@ fn lines(news: &[News]) -> Vec<u8> {
 }
 
 fn image() -> News {
-    News::Image(BuiltImage { id: ID.to_owned(), pushed: None, caches: Default::default() })
+    News::Image(BuiltImage {
+        others: Vec::new(),
+        id: ID.to_owned(),
+        pushed: None,
+        caches: Default::default(),
+    })
 }
 
 #[test]

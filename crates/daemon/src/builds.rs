@@ -86,22 +86,23 @@ impl Node {
         images: &[Arc<Built>],
         names: &[Reference],
         wanted: &Attestations,
-    ) -> Result<ImageId> {
+    ) -> Result<Stored> {
+        let mut others = Vec::new();
         let images = images.iter().map(|image| pass.image(image, names)).collect::<Result<Vec<_>>>()?;
         let id = match images.as_slice() {
             [image] => self.record(image, names, wanted).await?,
             images => {
-                let mut ids = Vec::new();
                 for image in images {
-                    ids.push(self.record(image, &[], wanted).await?);
+                    others.push(self.record(image, &[], wanted).await?);
                 }
-                self.images.unite(&ids, names)?
+                self.images.unite(&others, names)?
             }
         };
         for name in names {
             self.engine.publish(Event::local("image", "tag", id.to_string()).with("name", name.familiar()));
         }
-        Ok(id)
+        others.retain(|other| *other != id);
+        Ok(Stored { id, others })
     }
 
     async fn record(
@@ -143,6 +144,13 @@ impl Node {
         }
         Ok(pushed)
     }
+}
+
+/// A recorded image.
+struct Stored {
+    id: ImageId,
+    /// The images for its other platforms.
+    others: Vec<ImageId>,
 }
 
 /// Images without a name. Dropping this removes them, unless they have got one.

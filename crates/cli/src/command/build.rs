@@ -34,7 +34,6 @@ use crate::terminal::{interrupted, stdout_is_terminal};
 use clap::Args;
 use gantry_api::build::{BuildOrder, BuiltImage};
 use gantry_model::build::Report;
-use gantry_model::reference::Reference;
 use output::Outputs;
 use progress::{Mode, Progress};
 use question::Question;
@@ -161,8 +160,6 @@ pub enum Built {
 /// What becomes of the result.
 struct Wanted {
     outputs: Outputs,
-    /// The image's whole names.
-    names: Vec<String>,
     /// A question in place of a build.
     question: Option<Question>,
     mode: Mode,
@@ -195,7 +192,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     };
     match (built, &wanted.question) {
         (Built::Image(image), _) => {
-            wanted.deliver(&image.id, &known, context).await?;
+            wanted.deliver(&image, &known, context).await?;
             arguments.tell(&image, &wanted)
         }
         (Built::Report(report), Some(question)) => question.answer(&report),
@@ -229,14 +226,10 @@ async fn build(
 
 impl Wanted {
     fn of(arguments: &Arguments) -> Result<Wanted> {
-        let outputs = Outputs::parse(&arguments.output, arguments.push, arguments.load)?;
+        let outputs = Outputs::parse(&arguments.output, &arguments.tag, arguments.push, arguments.load)?;
         if outputs.has_stdout() && stdout_is_terminal() {
             let advice = "name a file with dest=, or redirect the output";
             return Err(Error::invalid(format!("an archive does not go to a terminal: {advice}")));
-        }
-        let names = names(arguments.tag.iter().chain(&outputs.names))?;
-        if outputs.is_pushed && names.is_empty() {
-            return Err(Error::invalid("an image needs a name to be pushed: add one with -t"));
         }
         let is_split = outputs.files.iter().any(|output| !output.form.is_image());
         if is_split && options::platforms(&arguments.platform, &variable)?.len() > 1 {
@@ -246,20 +239,19 @@ impl Wanted {
         }
         let is_asked =
             !arguments.attest.is_empty() || arguments.provenance.is_some() || arguments.sbom.is_some();
-        let has_image =
-            outputs.is_kept || outputs.is_pushed || outputs.files.iter().any(|output| output.form.is_image());
+        let has_image = outputs.is_kept || outputs.files.iter().any(|output| output.form.is_image());
         if is_asked && !has_image {
             eprintln!("WARNING: --provenance and --sbom have no effect on a build that gives no image");
         }
         let question = Question::parse(if arguments.check { "check" } else { &arguments.call })?;
-        Ok(Wanted { outputs, names, question, mode: arguments.mode()? })
+        Ok(Wanted { outputs, question, mode: arguments.mode()? })
     }
 
     /// Writes the files that are made of the image. `known` are the images from before the build.
-    async fn deliver(&self, id: &str, known: &[String], context: &Context) -> Result<()> {
+    async fn deliver(&self, image: &BuiltImage, known: &[String], context: &Context) -> Result<()> {
         let all = async {
             for output in &self.outputs.files {
-                deliver::deliver(id, &self.names, output, context).await?;
+                deliver::deliver(image, output, context).await?;
             }
             Ok(())
         };
@@ -268,22 +260,18 @@ impl Wanted {
             error = interrupted() => Err(error),
         };
         if !self.outputs.is_kept {
+            let all = async {
+                for id in image.others.iter().chain([&image.id]) {
+                    deliver::forget(id, known, context).await;
+                }
+            };
             tokio::select! {
-                () = deliver::forget(id, known, context) => {}
+                () = all => {}
                 _ = interrupted() => {}
             }
         }
         delivered
     }
-}
-
-/// The whole names of an image: `docker.io/library/a:latest`.
-fn names<'a>(given: impl Iterator<Item = &'a String>) -> Result<Vec<String>> {
-    let whole = |name: &String| match Reference::parse(name) {
-        Ok(reference) => Ok(reference.with_default_tag().to_string()),
-        Err(error) => Err(Error::invalid(format!("invalid name {name:?} for an image: {error}"))),
-    };
-    given.map(whole).collect()
 }
 
 impl Arguments {
@@ -324,8 +312,9 @@ impl Arguments {
             secrets: self.secret.iter().map(|text| secret::secret(text, &variable)).collect::<Result<_>>()?,
             logins: login::logins(&config, &mentioned),
             entitlements,
-            names: if wanted.outputs.is_kept { wanted.names.clone() } else { Vec::new() },
-            push: wanted.outputs.is_pushed,
+            names: wanted.outputs.names.clone(),
+            push: wanted.outputs.pushed == wanted.outputs.names,
+            push_only: wanted.outputs.pushed.clone(),
             ..BuildOrder::default()
         })
     }
@@ -341,7 +330,7 @@ impl Arguments {
             let metadata = json!({
                 "containerimage.config.digest": id,
                 "containerimage.digest": image.pushed.as_deref().unwrap_or(id),
-                "image.name": wanted.names.join(","),
+                "image.name": wanted.outputs.all_names().join(","),
             });
             let written = std::fs::write(path, format!("{metadata:#}\n"));
             written.map_err(Error::io(format!("write metadata to {}", path.display())))?;
@@ -374,12 +363,5 @@ mod tests {
     pub fn arguments(words: &[&str]) -> Arguments {
         let line = ["build"].iter().chain(words).chain(&["."]);
         Line::try_parse_from(line).unwrap_or_else(|error| panic!("{error}")).arguments
-    }
-
-    #[test]
-    fn names_are_made_whole() {
-        let given = ["a".to_owned(), "x.io/b:2".to_owned()];
-        assert_eq!(names(given.iter()).unwrap(), ["docker.io/library/a:latest", "x.io/b:2"]);
-        assert!(names(["A".to_owned()].iter()).unwrap_err().sentence().contains("\"A\""));
     }
 }

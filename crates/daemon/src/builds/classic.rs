@@ -139,11 +139,11 @@ async fn run(
         Ok(built) => Arc::new(built),
         Err(error) => return failed(&error, &reports).map(|()| Told::Failure),
     };
-    let id = node
+    let stored = node
         .put(pass, &[built], &order.names, &attest::unsaid())
         .await
         .map_err(|error| answer(&error, StatusCode::INTERNAL_SERVER_ERROR))?;
-    lines.end(&id, &order.names);
+    lines.end(&stored.id, &order.names);
     Ok(Told::Image)
 }
 

@@ -116,7 +116,7 @@ impl Export<'_> {
     /// Records the image on this node.
     async fn store(&self, images: &[Arc<Built>], names: &[Reference], entry: &Entry) -> Result<ImageId> {
         let begun = Timestamp::now();
-        let id = self.node.put(self.pass, images, names, &attest::wanted(self.client.options())?).await?;
+        let id = self.node.put(self.pass, images, names, &attest::wanted(self.client.options())?).await?.id;
         entry.transfer(&format!("writing image {id}"), 0, 0, begun, true);
         for name in names {
             entry.transfer(&format!("naming to {name}"), 0, 0, begun, true);

@@ -190,10 +190,11 @@ async fn run(recipe: &Recipe, inputs: &Arc<Here>, names: &[Reference], journal: 
         images.push(Arc::new(prepared.run().await?));
     }
     let entry = journal.begin("exporting to image", "");
-    let id = node.put(&inputs.pass, &images, names, &attest::wanted(options)?).await?.to_string();
+    let stored = node.put(&inputs.pass, &images, names, &attest::wanted(options)?).await?;
+    let (id, others) = (stored.id.to_string(), stored.others.iter().map(ToString::to_string).collect());
     entry.transfer(&format!("writing image {id}"), 0, 0, Timestamp::now(), true);
     let mut pushed = None;
-    for name in names.iter().filter(|_| inputs.order.push) {
+    for name in names.iter().filter(|name| inputs.order.pushes(&name.to_string())) {
         let done = node.push(&inputs.pass, name, &**inputs, &journal).await?;
         pushed = Some(done.digest.to_string());
     }
@@ -206,5 +207,5 @@ async fn run(recipe: &Recipe, inputs: &Arc<Here>, names: &[Reference], journal: 
             caches.extend(manifest.map(|manifest| (path, manifest)));
         }
     }
-    Ok(News::Image(BuiltImage { id, pushed, caches }))
+    Ok(News::Image(BuiltImage { id, others, pushed, caches }))
 }

@@ -70,8 +70,9 @@ pub async fn build(order: &BuildOrder, source: Source, mode: Mode, context: &Con
         }
     };
     let id = told(Documents::new(answer.into_body()), mode).await?;
-    let pushed = if order.push { push_all(&order.names, mode, context).await? } else { None };
-    Ok(Built::Image(BuiltImage { id, pushed, caches: BTreeMap::new() }))
+    let names: Vec<String> = order.names.iter().filter(|name| order.pushes(name)).cloned().collect();
+    let pushed = push_all(&names, mode, context).await?;
+    Ok(Built::Image(BuiltImage { id, others: Vec::new(), pushed, caches: BTreeMap::new() }))
 }
 
 fn refuse_what_needs_gantry(order: &BuildOrder) -> Result<()> {

@@ -10,6 +10,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::At;
 use crate::pipe::pipe;
+use gantry_api::build::BuiltImage;
 use gantry_linux::root::Root;
 use gantry_model::reference::Reference;
 use serde_json::{Value, json};
@@ -20,9 +21,13 @@ use tar::{Builder, Entry, EntryType, Header};
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
-/// Writes an image to one output. `names` are those that it has in an archive.
-pub async fn deliver(id: &str, names: &[String], output: &Output, context: &Context) -> Result<()> {
-    let call = Call::get("/images/get").query(Query::new().set("names", id));
+/// Writes an image to one output.
+pub async fn deliver(image: &BuiltImage, output: &Output, context: &Context) -> Result<()> {
+    let mut query = Query::new().set("names", &image.id);
+    if !image.others.is_empty() {
+        query = image.others.iter().fold(query.set("index", "1"), |query, id| query.set("names", id));
+    }
+    let (call, names) = (Call::get("/images/get").query(query), &output.names);
     let answer = context.client.send(call).await?;
     let archive = frames::reader(answer);
     match (output.form, &output.path) {

@@ -2,6 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::syntax;
+use gantry_model::reference::Reference;
 use std::path::PathBuf;
 
 /// All that is wanted.
@@ -9,10 +10,10 @@ use std::path::PathBuf;
 pub struct Outputs {
     /// The daemon keeps the image, under its names.
     pub is_kept: bool,
-    /// It is pushed to the registries of its names.
-    pub is_pushed: bool,
-    /// Names beside those of `--tag`.
+    /// Those names, whole.
     pub names: Vec<String>,
+    /// Those of them under which it is pushed.
+    pub pushed: Vec<String>,
     /// Files that are newer than `SOURCE_DATE_EPOCH` get that time.
     pub rewrites_times: bool,
     /// Files that are made of it here.
@@ -26,6 +27,8 @@ pub struct Output {
     pub form: Form,
     /// Where; `None` for standard output.
     pub path: Option<PathBuf>,
+    /// The whole names of the image in there.
+    pub names: Vec<String>,
 }
 
 /// The form of an image outside the daemon.
@@ -49,12 +52,15 @@ impl Form {
 }
 
 impl Outputs {
-    /// Reads the flags. Without any, the daemon keeps the image.
-    pub fn parse(outputs: &[String], push: bool, load: bool) -> Result<Outputs> {
-        let mut all =
-            Outputs { is_kept: push || load || outputs.is_empty(), is_pushed: push, ..Outputs::default() };
+    /// Reads the flags. Without any, the daemon keeps the image. Each output has the tags, and its own names.
+    pub fn parse(outputs: &[String], tags: &[String], push: bool, load: bool) -> Result<Outputs> {
+        let tags = tags.iter().map(|tag| whole(tag)).collect::<Result<Vec<_>>>()?;
+        let mut all = Outputs::default();
         for text in outputs {
-            all.add(text)?;
+            all.add(text, tags.clone(), push)?;
+        }
+        if !all.is_kept && (push || load || outputs.is_empty()) {
+            all.keep(tags, push)?;
         }
         if all.files.iter().filter(|output| output.path.is_none()).count() > 1 {
             return Err(Error::invalid("only one --output can go to standard output"));
@@ -67,7 +73,27 @@ impl Outputs {
         self.files.iter().any(|output| output.path.is_none())
     }
 
-    fn add(&mut self, text: &str) -> Result<()> {
+    /// The names in all outputs.
+    pub fn all_names(&self) -> Vec<String> {
+        let mut all = self.names.clone();
+        self.files.iter().for_each(|output| add_new(&mut all, &output.names));
+        all
+    }
+
+    fn keep(&mut self, names: Vec<String>, push: bool) -> Result<()> {
+        if push && names.is_empty() {
+            return Err(Error::invalid("an image needs a name to be pushed: add one with -t"));
+        }
+        self.is_kept = true;
+        add_new(&mut self.names, &names);
+        if push {
+            add_new(&mut self.pushed, &names);
+        }
+        Ok(())
+    }
+
+    /// With `pushes_all` (`--push`), an image that the daemon keeps is pushed, as with buildx.
+    fn add(&mut self, text: &str, mut names: Vec<String>, pushes_all: bool) -> Result<()> {
         let bad = |why: &str| Error::invalid(format!("invalid output {text:?}: {why}"));
         let fields = syntax::fields(text)?;
         // The short form names only the place.
@@ -75,16 +101,18 @@ impl Outputs {
             && !place.starts_with("type=")
         {
             let form = if place == "-" { Form::Archive } else { Form::Folder };
-            self.files.push(Output { form, path: (place != "-").then(|| place.into()) });
+            self.files.push(Output { form, path: (place != "-").then(|| place.into()), names });
             return Ok(());
         }
-        let (mut kind, mut place, mut is_packed) = (String::new(), None, true);
+        let (mut kind, mut place, mut is_packed, mut push) = (String::new(), None, true, false);
         for field in &fields {
             match field.split_once('=') {
                 Some(("type", value)) => value.clone_into(&mut kind),
                 Some(("dest", value)) => place = Some(value.to_owned()),
-                Some(("name", value)) => self.names.extend(value.split(',').map(str::to_owned)),
-                Some(("push", value)) => self.is_pushed |= syntax::boolean("push", value)?,
+                Some(("name", value)) => {
+                    add_new(&mut names, &value.split(',').map(whole).collect::<Result<Vec<_>>>()?)
+                }
+                Some(("push", value)) => push = syntax::boolean("push", value)?,
                 Some(("rewrite-timestamp", value)) => {
                     self.rewrites_times |= syntax::boolean("rewrite-timestamp", value)?;
                 }
@@ -109,9 +137,7 @@ impl Outputs {
                 return Err(bad("with tar=false, dest= must name a folder"));
             }
             ("image" | "registry", None) | ("docker", None) => {
-                self.is_kept = true;
-                self.is_pushed |= kind == "registry";
-                return Ok(());
+                return self.keep(names, push || pushes_all || kind == "registry");
             }
             ("docker" | "oci", _) => Form::Image,
             ("tar", _) => Form::Archive,
@@ -122,9 +148,28 @@ impl Outputs {
             ("image" | "registry", _) => return Err(bad("an image that the daemon keeps has no dest=")),
             _ => return Err(bad("the type must be image, registry, docker, oci, tar, local or cacheonly")),
         };
+        if push {
+            return Err(bad("files are not pushed: add an output of type=registry"));
+        }
         let path = place.filter(|place| place != "-").map(PathBuf::from);
-        self.files.push(Output { form, path });
+        self.files.push(Output { form, path, names });
         Ok(())
+    }
+}
+
+/// The whole name of an image: `docker.io/library/a:latest`.
+fn whole(name: &str) -> Result<String> {
+    match Reference::parse(name) {
+        Ok(reference) => Ok(reference.with_default_tag().to_string()),
+        Err(error) => Err(Error::invalid(format!("invalid name {name:?} for an image: {error}"))),
+    }
+}
+
+fn add_new(all: &mut Vec<String>, names: &[String]) {
+    for name in names {
+        if !all.contains(name) {
+            all.push(name.clone());
+        }
     }
 }
 
@@ -133,14 +178,14 @@ mod tests {
     use super::*;
 
     fn parse(texts: &[&str]) -> Result<Outputs> {
-        Outputs::parse(&texts.iter().map(|&text| text.to_owned()).collect::<Vec<_>>(), false, false)
+        Outputs::parse(&texts.iter().map(|&text| text.to_owned()).collect::<Vec<_>>(), &[], false, false)
     }
 
     #[test]
     fn every_form_is_read() {
         let kept = Outputs { is_kept: true, ..Outputs::default() };
         let files = |form, path: Option<&str>| Outputs {
-            files: vec![Output { form, path: path.map(PathBuf::from) }],
+            files: vec![Output { form, path: path.map(PathBuf::from), names: vec![] }],
             ..Outputs::default()
         };
         assert_eq!(parse(&[]).unwrap(), kept);
@@ -151,14 +196,10 @@ mod tests {
         assert_eq!(parse(&["type=tar,dest=a.tar"]).unwrap(), files(Form::Archive, Some("a.tar")));
         assert_eq!(parse(&["type=oci"]).unwrap(), files(Form::Image, None));
         assert_eq!(parse(&["type=docker,dest=a"]).unwrap(), files(Form::Image, Some("a")));
-        let pushed = Outputs {
-            is_kept: true,
-            is_pushed: true,
-            names: vec!["a".into(), "b".into()],
-            ..Outputs::default()
-        };
-        assert_eq!(parse(&["type=image,\"name=a,b\",push=true"]).unwrap(), pushed);
-        assert_eq!(Outputs::parse(&[], true, false).unwrap(), Outputs { is_pushed: true, ..kept });
+        let names = vec!["docker.io/library/a:latest".to_owned(), "x.io/b:2".to_owned()];
+        let pushed = Outputs { names: names.clone(), pushed: names, ..kept };
+        assert_eq!(parse(&["type=image,\"name=a,x.io/b:2\",push=true"]).unwrap(), pushed);
+        assert_eq!(Outputs::parse(&[], &["a".into(), "x.io/b:2".into()], true, false).unwrap(), pushed);
     }
 
     #[test]
@@ -166,6 +207,7 @@ mod tests {
         for text in ["type=local", "type=image,dest=x", "type=zip,dest=x", "type=oci,colour=red"] {
             assert!(parse(&[text]).unwrap_err().sentence().starts_with("invalid output"), "{text}");
         }
+        assert!(parse(&["type=image,name=A"]).unwrap_err().sentence().contains("\"A\""));
         assert!(parse(&["-", "type=oci"]).is_err());
     }
 }

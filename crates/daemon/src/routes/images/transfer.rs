@@ -315,7 +315,13 @@ pub(super) async fn save(daemon: &Arc<Daemon>, actor: &Actor, names: Vec<String>
     for name in &names {
         meant(daemon, name, call).await?;
     }
-    let pieces = daemon.images.save_stream(&names, meant_platform(call)?.as_ref())?;
+    // `gantry build` names the platforms of one image, which has no name that would keep them together.
+    let pieces = if call.query.flag("index") {
+        let ids = names.iter().map(|name| daemon.images.resolve(name)).collect::<Result<Vec<_>, _>>()?;
+        daemon.images.save_as(&ids, &[], Default::default())?
+    } else {
+        daemon.images.save_stream(&names, meant_platform(call)?.as_ref())?
+    };
     for image in names.iter().filter_map(|name| daemon.images.get(name).ok()) {
         let id = image.id.to_string();
         publish(daemon, "save", &id, &id);
