@@ -33,6 +33,7 @@ pub const CASES: &[Case<Bench>] = &[
     ("the_client_says_whether_platforms_have_folders", the_client_says_whether_platforms_have_folders),
     ("each_output_has_its_own_names", each_output_has_its_own_names),
     ("an_archive_has_all_platforms", an_archive_has_all_platforms),
+    ("a_loaded_image_is_a_cache", a_loaded_image_is_a_cache),
     ("a_client_learns_the_image", a_client_learns_the_image),
     ("images_for_several_platforms_leave_together", images_for_several_platforms_leave_together),
 ];
@@ -150,6 +151,25 @@ fn an_archive_has_all_platforms(bench: &Bench) {
         let container = docker.ok(&format!("create --pull never --platform {platform} all /f"));
         docker.ok(&format!("rm {container}"));
     }
+}
+
+fn a_loaded_image_is_a_cache(bench: &Bench) {
+    let project = Project::new(&format!("FROM {IMAGE}\nRUN cat /proc/sys/kernel/random/uuid >/loaded\n"));
+    let (docker, archive) = (bench.docker(), bench.nodes.path("cache.tar").display().to_string());
+    project.build(&docker, "-t loaded --cache-to type=inline");
+    let drawn = docker.ok("run --rm loaded cat /loaded");
+    for line in [
+        &format!("save -o {archive} loaded"),
+        "rmi loaded",
+        "builder prune -af",
+        &format!("load -i {archive}"),
+    ] {
+        docker.ok(line);
+    }
+    let told = project.build(&docker, "-t again --cache-from loaded");
+    docker.ok("rmi loaded");
+    assert_eq!(docker.ok("run --rm again cat /loaded"), drawn, "{told}");
+    docker.ok(&format!("save -o {archive} again"));
 }
 
 fn another_compression_gives_a_warning(bench: &Bench) {

@@ -113,7 +113,7 @@ impl Builder {
         blocking("reading a base image", move || read(&images, &pulled.image)).await
     }
 
-    async fn local_image(&self, name: &Reference, platform: &Platform) -> Result<Option<Found>> {
+    pub(crate) async fn local_image(&self, name: &Reference, platform: &Platform) -> Result<Option<Found>> {
         let (images, name, platform) = (Arc::clone(&self.inner.images), name.to_string(), platform.clone());
         blocking("reading a base image", move || {
             let found = images

@@ -12,7 +12,7 @@ use crate::{Builder, Error};
 use futures_util::future::join_all;
 use gantry_images::catalog::{LayerRef, StepRecord};
 use gantry_images::oci::Descriptor;
-use gantry_images::{ForeignCache, ProgressSink};
+use gantry_images::{ForeignCache, Image, ProgressSink};
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 /// A cache that a build looks into.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CacheSource {
-    /// In a registry: a cache, or an image that has its cache in it.
+    /// In a registry: a cache, or an image that has its cache in it. This node may have that image.
     Registry(Reference),
     /// In a folder of the client.
     Folder {
@@ -77,8 +77,31 @@ impl Work {
     }
 
     async fn open_caches(&self) -> Vec<ForeignCache> {
-        let opened = self.request.cache_from.iter().map(|source| self.open_cache(source));
-        join_all(opened).await.into_iter().flatten().collect()
+        let open = |source| async move {
+            match self.cache_here(source).await {
+                // It was built or loaded here, so its name may be that of no registry.
+                Some((cache, image)) if image.repo_digests.is_empty() && !self.request.pull => {
+                    [Some(cache), None]
+                }
+                here => [here.map(|(cache, _)| cache), self.open_cache(source).await],
+            }
+        };
+        let opened = join_all(self.request.cache_from.iter().map(open)).await;
+        opened
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|cache| cache.with_keys(|key| self.tenant().turn(key)))
+            .collect()
+    }
+
+    /// The cache in the image of this node that has the name, if the build may use that image.
+    async fn cache_here(&self, source: &CacheSource) -> Option<(ForeignCache, Image)> {
+        let CacheSource::Registry(name) = source else { return None };
+        let (image, layers) =
+            self.builder.local_image(name, &self.request.options.target_platform).await.ok()??;
+        let cache = ForeignCache::in_image(&layers, &image.config);
+        (!cache.is_empty() && self.inputs.permit().use_image(name, &image).is_ok()).then_some((cache, image))
     }
 
     async fn open_cache(&self, source: &CacheSource) -> Option<ForeignCache> {
@@ -111,7 +134,7 @@ impl Work {
                 format!("the cache {place} can't be read; the build goes on without it\n").into_bytes(),
             );
         }
-        entry.done(opened).ok().map(|cache| cache.with_keys(|key| self.tenant().turn(key)))
+        entry.done(opened).ok()
     }
 }
 

@@ -30,6 +30,8 @@ pub struct ForeignCache {
 enum Place {
     Registry(Arc<Client>),
     Folder(Arc<dyn Folder>),
+    /// An image of this node, whose layers are unpacked.
+    Image,
 }
 
 impl ForeignCache {
@@ -40,6 +42,15 @@ impl ForeignCache {
             .zip(&config.rootfs.diff_ids)
             .map(|(blob, diff_id)| LayerRef { blob: blob.clone(), diff_id: *diff_id })
             .collect();
+        ForeignCache::of_layers(&layers, config, place)
+    }
+
+    /// The cache in an image of this node.
+    pub fn in_image(layers: &[LayerRef], config: &ImageConfig) -> ForeignCache {
+        ForeignCache::of_layers(layers, config, Place::Image)
+    }
+
+    fn of_layers(layers: &[LayerRef], config: &ImageConfig, place: Place) -> ForeignCache {
         let steps = config.cache.iter().flatten();
         let steps =
             steps.filter_map(|step| Some((step.key, (step.clone(), layers.get(step.layer)?.clone()))));
@@ -121,6 +132,9 @@ impl Store {
                 task.run().await?;
             }
             Place::Folder(folder) => self.take_layer_from(&**folder, layer, last).await?,
+            Place::Image if self.catalog.read().layers.contains_key(&last) => {}
+            // The image was removed meanwhile, or has the layer above other ones.
+            Place::Image => return Ok(None),
         }
         let (store, key, created) = (Arc::clone(self), *key, step.created);
         let description = description.to_owned();
