@@ -8,7 +8,7 @@ use gantry_builder::Journal;
 use gantry_model::build::{Event, Step};
 use gantry_model::digest::{Digest, ImageId};
 use gantry_model::reference::Reference;
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Writes the lines of one build.
@@ -17,12 +17,20 @@ pub(super) struct Lines {
     reports: Reports,
     /// Only the image's id is told.
     is_quiet: bool,
-    begun: Arc<Mutex<HashSet<Digest>>>,
+    headings: Arc<Mutex<Headings>>,
+}
+
+/// The first line of each step.
+#[derive(Default)]
+struct Headings {
+    all: HashMap<Digest, String>,
+    /// The step under whose heading the next line would stand.
+    last: Option<Digest>,
 }
 
 impl Lines {
     pub fn new(reports: Reports, is_quiet: bool) -> Lines {
-        Lines { reports, is_quiet, begun: Arc::default() }
+        Lines { reports, is_quiet, headings: Arc::default() }
     }
 
     /// A journal whose news become lines.
@@ -35,8 +43,12 @@ impl Lines {
         if self.is_quiet {
             return;
         }
+        let mut headings = self.headings.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Event::Output(output) = &event {
+            self.turn_to(output.step, &mut headings);
+        }
         match event {
-            Event::Step(step) => self.step(&step),
+            Event::Step(step) => self.step(&step, &mut headings),
             // Docker shows standard error in red.
             Event::Output(output) if output.is_error => {
                 self.say(format!("\u{1b}[91m{}\u{1b}[0m", String::from_utf8_lossy(&output.data)));
@@ -47,12 +59,19 @@ impl Lines {
         }
     }
 
-    fn step(&self, step: &Step) {
-        let Some((number, text)) = numbered(&step.name).filter(|_| step.started.is_some()) else { return };
-        let is_new = self.begun.lock().unwrap_or_else(PoisonError::into_inner).insert(step.digest);
-        if is_new {
-            self.say(format!("Step {number} : {text}\n"));
+    /// Stages run side by side, so a heading is repeated after the lines of another step.
+    fn turn_to(&self, step: Digest, headings: &mut Headings) {
+        if let Some(heading) = headings.all.get(&step)
+            && headings.last.replace(step) != Some(step)
+        {
+            self.say(heading.clone());
         }
+    }
+
+    fn step(&self, step: &Step, headings: &mut Headings) {
+        let Some((number, text)) = numbered(&step.name).filter(|_| step.started.is_some()) else { return };
+        headings.all.insert(step.digest, format!("Step {number} : {text}\n"));
+        self.turn_to(step.digest, headings);
         if step.completed.is_some() && step.error.is_none() {
             if step.cached && !text.starts_with("FROM ") {
                 self.say(" ---> Using cache\n".to_owned());
@@ -100,6 +119,17 @@ mod tests {
         for title in ["[internal] load build context", "exporting to image", "[linux/amd64] x"] {
             assert_eq!(numbered(title), None, "{title}");
         }
+    }
+
+    #[test]
+    fn output_stands_under_its_own_step() {
+        let (reports, mut received) = unbounded_channel();
+        let journal = Lines::new(reports, false).journal();
+        let (a, _b) = (journal.begin("[a 2/2] RUN a", ""), journal.begin("[b 2/3] RUN b", ""));
+        a.output(false, b"one\n".to_vec());
+        a.output(false, b"two\n".to_vec());
+        let text: String = std::iter::from_fn(|| received.try_recv().ok()?.stream).collect();
+        assert_eq!(text, "Step 2/2 : RUN a\nStep 2/3 : RUN b\nStep 2/2 : RUN a\none\ntwo\n");
     }
 
     #[test]
