@@ -187,16 +187,12 @@ pub enum Error {
         source: Box<redb::Error>,
     },
     /// A later version of Gantry wrote a container's record.
-    #[error(
-        "container {id}: format {format} of its record is newer than this program, which knows formats up to {known}"
-    )]
+    #[error("read the record of container {id}")]
     NewerRecord {
         /// The container.
         id: String,
-        /// The record's format.
-        format: u32,
-        /// The newest format that this program reads.
-        known: u32,
+        /// The formats.
+        source: gantry_model::format::Newer,
     },
     /// One of the engine's own documents could not be read or written.
     #[error("{act}")]

@@ -381,8 +381,8 @@ fn load<T>(
         match read(&bytes) {
             Ok(document) => documents.push(document),
             // Continuing would hide containers that a newer engine has created.
-            Err(FormatError::Newer(format)) => {
-                return Err(Error::NewerRecord { id: key, format, known: FORMAT });
+            Err(FormatError::Newer(source)) => {
+                return Err(Error::NewerRecord { id: key, source });
             }
             // One unreadable record must not stop the whole node. It stays in the file.
             Err(error) => {

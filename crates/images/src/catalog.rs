@@ -23,6 +23,7 @@ use std::time::Duration;
 use disk::Disk;
 use gantry_database::Database;
 use gantry_model::digest::{Digest, ImageId};
+use gantry_model::format::Newer;
 use gantry_model::reference::Reference;
 use loose::{Document, is_container};
 use redb::{ReadableTable, TableDefinition};
@@ -68,11 +69,8 @@ pub enum CatalogError {
     #[error("read or write the image catalog's journal (images/catalog.journal)")]
     Journal(#[source] std::io::Error),
     /// Written by a newer version.
-    #[error("image catalog has format {found}, this version knows up to {FORMAT}")]
-    Newer {
-        /// The format found.
-        found: u32,
-    },
+    #[error("read the image catalog")]
+    Newer(#[source] Newer),
 }
 
 type Result<T> = std::result::Result<T, CatalogError>;
@@ -324,7 +322,7 @@ fn prepare(db: &Database) -> Result<()> {
         let found = table.get(FORMAT_KEY).map_err(database("read"))?.map(|v| v.value().to_vec());
         match found {
             Some(text) => match parse(FORMAT_KEY, &text)? {
-                found if found > FORMAT => Err(CatalogError::Newer { found }),
+                found if found > FORMAT => Err(CatalogError::Newer(Newer { found, known: FORMAT })),
                 _ => Ok(()),
             },
             None => {
@@ -444,6 +442,6 @@ mod tests {
         };
         catalog.disk.database.write(newer).expect("written");
         drop(catalog);
-        assert!(matches!(Catalog::open(&file), Err(CatalogError::Newer { found: 2 })));
+        assert!(matches!(Catalog::open(&file), Err(CatalogError::Newer(Newer { found: 2, .. }))));
     }
 }

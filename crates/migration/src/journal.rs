@@ -5,7 +5,7 @@
 use crate::docker::Inventory;
 use crate::docker::daemon::Daemon;
 use crate::docker::folder::Folder;
-use crate::error::{Error, Result, on};
+use crate::error::{Result, on};
 use crate::files;
 use crate::plan::Work;
 use gantry_api::migration::{Phase, Status};
@@ -131,11 +131,8 @@ impl Journal {
         else {
             return Ok(None);
         };
-        let value: serde_json::Value = files::json(&path)?;
-        if value["format"] != FORMAT {
-            return Err(Error::Refused(format!("{} was written by a newer Gantry", path.display())));
-        }
-        let journal = Self::deserialize(value).map_err(on("read", &path))?;
+        let journal: Self =
+            gantry_model::format::read(&files::read(&path)?, FORMAT).map_err(on("read", &path))?;
         Ok(Some(if path.ends_with(RETURNING) {
             Self { phase: Phase::Returning, ..journal }
         } else {
@@ -210,5 +207,22 @@ pub fn link_socket(folder: &Path, own: Option<&Path>) -> Result<()> {
             journal.link_socket(own)
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::Value;
+
+    #[test]
+    fn a_journal_of_this_release_is_read_whole_and_a_newer_one_refused() {
+        let (folder, saved) = (tempfile::tempdir().unwrap(), include_str!("../tests/release/migration.json"));
+        std::fs::write(folder.path().join(FILE), saved).unwrap();
+        let journal = Journal::read(folder.path()).unwrap().unwrap();
+        assert_eq!(serde_json::to_value(journal).unwrap(), saved.parse::<Value>().unwrap());
+        std::fs::write(folder.path().join(FILE), r#"{"format":99}"#).unwrap();
+        let refusal = gantry_model::error::chain(&Journal::read(folder.path()).err().unwrap());
+        assert!(refusal.contains("migration.json: format 99 is newer"), "{refusal}");
     }
 }

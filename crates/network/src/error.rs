@@ -146,13 +146,13 @@ pub enum NetworkError {
         source: io::Error,
     },
     /// The content of a file could not be parsed.
-    #[error("read {path}: unknown format")]
+    #[error("read {path}")]
     Format {
         /// File.
         path: PathBuf,
         /// Cause.
         #[source]
-        source: serde_json::Error,
+        source: gantry_model::format::Unreadable,
     },
     /// The resolver process failed.
     #[error("DNS resolver: {act}")]

@@ -4,6 +4,7 @@
 use crate::error::{NetworkError, Result};
 use crate::resolver::protocol::IDENTITY;
 use crate::sandbox::{BoundPort, Endpoint, SandboxSpec};
+use gantry_model::format::{Newer, Unreadable};
 use gantry_model::network::Network;
 use gantry_model::overlay::OverlayState;
 use serde::de::DeserializeOwned;
@@ -212,15 +213,17 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other.map_err(file("read", path))?,
     };
-    let format = |source| NetworkError::Format { path: path.to_owned(), source };
+    let format = |error| NetworkError::Format { path: path.to_owned(), source: Unreadable::Damaged(error) };
     let read: Versioned<Value> = serde_json::from_slice(&bytes).map_err(format)?;
     let mut content = read.content;
     match read.version {
         0 | 1 => list_addresses(&mut content),
         VERSION => {}
-        newer => {
-            let text = format!("version {newer} is newer than this program, which knows {VERSION}");
-            return Err(format(serde::de::Error::custom(text)));
+        found => {
+            return Err(NetworkError::Format {
+                path: path.to_owned(),
+                source: Newer { found, known: VERSION }.into(),
+            });
         }
     }
     serde_json::from_value(content).map(Some).map_err(format)
@@ -239,7 +242,7 @@ fn list_addresses(sandbox: &mut Value) {
 }
 
 fn write<T: Serialize>(path: &Path, content: T, durability: Durability) -> Result<()> {
-    let format = |source| NetworkError::Format { path: path.to_owned(), source };
+    let format = |error| NetworkError::Format { path: path.to_owned(), source: Unreadable::Damaged(error) };
     let bytes = serde_json::to_vec(&Versioned { version: VERSION, content }).map_err(format)?;
     // A daemon must start on a full disk, too, because somebody has to remove something.
     if durability == Durability::Disk && fs::read(path).is_ok_and(|known| known == bytes) {

@@ -11,7 +11,7 @@ use gantry_api::config::{ContainerConfig, EndpointSettings, HostConfig, Invalid}
 use gantry_linux::netlink::link::Mac;
 use gantry_model::container::ReadOnlyDepth;
 use gantry_model::endpoint::Membership;
-use serde::Deserialize;
+use gantry_model::format::{Head, Newer};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FormatError {
     /// A newer engine wrote it.
-    #[error("format {0} is newer than this program, which knows formats up to {FORMAT}")]
-    Newer(u32),
+    #[error(transparent)]
+    Newer(#[from] Newer),
     /// The document is damaged.
     #[error("the record is damaged")]
     Damaged(#[from] serde_json::Error),
@@ -33,16 +33,10 @@ type Document = Map<String, Value>;
 
 /// Reads a container's record in any format that ever existed.
 pub(super) fn container(bytes: &[u8]) -> Result<Record, FormatError> {
-    #[derive(Deserialize)]
-    struct Format {
-        format: u32,
-    }
-    let format = serde_json::from_slice::<Format>(bytes)?.format;
+    let head @ Head { format } = serde_json::from_slice(bytes)?;
+    head.check(FORMAT)?;
     if format == FORMAT {
         return Ok(serde_json::from_slice(bytes)?);
-    }
-    if format > FORMAT {
-        return Err(FormatError::Newer(format));
     }
     let mut record: Document = serde_json::from_slice(bytes)?;
     if format < 2 {

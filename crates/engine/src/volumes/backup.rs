@@ -18,6 +18,7 @@ use gantry_images::unpack::{Limits, UnpackError, Whiteouts, unpack};
 use gantry_linux::root::Root;
 use gantry_model::container::check_volume_name;
 use gantry_model::digest::Digest;
+use gantry_model::format::Newer;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -189,7 +190,8 @@ fn read(mut backup: impl Read, folder: &Path, volume: &str) -> Result<Head> {
     };
     let head = read_head(&mut backup).map_err(|error| damaged(&error))?;
     if head.format > FORMAT {
-        return Err(parameter(format!("restore volume {volume}: the backup is of a newer Gantry")));
+        let newer = Newer { found: head.format, known: FORMAT };
+        return Err(parameter(format!("restore volume {volume}: {newer}")));
     }
     std::fs::create_dir_all(folder).map_err(io("create folder", folder))?;
     let decoder = zstd::Decoder::new(backup).map_err(io("begin to unpack into", folder))?;
@@ -216,6 +218,20 @@ fn read(mut backup: impl Read, folder: &Path, volume: &str) -> Result<Head> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_backup_of_this_release_is_read_and_a_newer_one_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let head =
+            read(include_bytes!("../../tests/records/volume-1.tar.zst").as_slice(), folder.path(), "v")
+                .unwrap();
+        assert_eq!(head.labels["a"], "b");
+        assert_eq!(std::fs::read(folder.path().join("file")).unwrap(), b"content");
+        let mut newer = Vec::new();
+        write(&Root::open(folder.path()).unwrap(), &Head { format: 99, ..head }, &mut newer).unwrap();
+        let refusal = read(newer.as_slice(), folder.path(), "v").unwrap_err().whole();
+        assert!(refusal.starts_with("restore volume v: format 99 is newer"), "{refusal}");
+    }
 
     #[test]
     fn no_backup_is_taken_with_a_byte_changed_or_missing() {
