@@ -55,7 +55,7 @@ pub struct Request<'a> {
     pub spec: Spec,
     /// Who starts it.
     pub owner: Owner,
-    /// The rest.
+    /// What the caller decides, and not the configuration.
     pub choices: Choices,
 }
 
@@ -64,26 +64,30 @@ pub struct Request<'a> {
 /// The caller must have reserved the id.
 pub fn create(request: Request<'_>) -> Result<Created> {
     let (store, id) = (request.store, request.id);
-    let mut undone = None;
-    let result = create_reserved(request, &mut undone);
-    if result.is_err() {
+    create_reserved(request).map_err(|Undone { error, poststop }| {
         // The first failure matters more than a failure of the clean-up.
         let _ = store.remove(id);
-        if let Some(Undone { spec, record }) = undone {
-            run_poststop(spec.hooks.as_ref().map(|hooks| &hooks.poststop), &record.state(Status::Stopped));
+        if let Some((hooks, state)) = poststop.as_deref() {
+            run_poststop(Some(hooks), state);
         }
-    }
-    result
+        error
+    })
 }
 
-/// A creation that failed after its hooks had run: its poststop hooks must run too (runtime.md, "Lifecycle",
-/// 3 to 5).
+/// A creation that failed. Only its state is left.
 struct Undone {
-    spec: Spec,
-    record: Record,
+    error: Error,
+    /// If its first hooks have run, these must run too (runtime.md, "Lifecycle", 3 to 5).
+    poststop: Option<Box<(Vec<Hook>, State)>>,
 }
 
-fn create_reserved(request: Request<'_>, undone: &mut Option<Undone>) -> Result<Created> {
+impl From<Error> for Undone {
+    fn from(error: Error) -> Self {
+        Self { error, poststop: None }
+    }
+}
+
+fn create_reserved(request: Request<'_>) -> Result<Created, Undone> {
     let Place { scope, path, hierarchies, named } =
         Place::of(request.id, &request.spec, request.choices.manager)?;
     log::debug(|| format!("making container {} of {}", request.id, request.bundle.display()));
@@ -118,8 +122,17 @@ fn create_reserved(request: Request<'_>, undone: &mut Option<Undone>) -> Result<
     let (mut plan, inside) = decided.inspect_err(|_| drop(group.remove()))?;
     plan.joins_group = !group.folders().is_empty();
     let (scope, resctrl) = (record.scope.clone(), record.resctrl.clone());
-    let launched = launch(plan, &group, scope.as_ref()).and_then(|(child, channel)| {
-        let made = Making { store, spec: &spec, group: &group, limits: &limits, inside, undone, record };
+    let launched = launch(plan, &group, scope.as_ref()).map_err(Undone::from).and_then(|(child, channel)| {
+        let made = Making {
+            store,
+            spec: &spec,
+            group: &group,
+            limits: &limits,
+            inside,
+            record,
+            moved: None,
+            has_run_hooks: false,
+        };
         made.finish(child, channel)
     });
     if launched.is_err() {
@@ -273,8 +286,10 @@ struct Making<'a> {
     group: &'a Cgroup,
     limits: &'a Limits,
     inside: Inside,
-    undone: &'a mut Option<Undone>,
     record: Record,
+    /// The network devices that are in the container.
+    moved: Option<Moved>,
+    has_run_hooks: bool,
 }
 
 /// Work that the runtime does for the first process, which has no right to do it.
@@ -304,10 +319,9 @@ impl Inside {
 }
 
 impl Making<'_> {
-    fn finish(mut self, child: Child, channel: Channel) -> Result<Created> {
+    fn finish(mut self, child: Child, channel: Channel) -> Result<Created, Undone> {
         log::debug(|| format!("process {} is the first of {}", child.pid, self.record.id));
-        let mut moved = None;
-        match self.steps(&child, &channel, &mut moved) {
+        match self.steps(&child, &channel) {
             Ok(terminal) => {
                 Ok(Created { child, channel, terminal, group: self.group.clone(), record: self.record })
             }
@@ -319,21 +333,19 @@ impl Making<'_> {
                     None => error,
                 };
                 // When the container's namespace disappears, the devices in it do too.
-                if let Some(moved) = moved {
+                if let Some(moved) = self.moved {
                     moved.undo();
                 }
                 kill_and_reap(&child);
-                Err(error)
+                let hooks = self.spec.hooks.as_ref().filter(|_| self.has_run_hooks);
+                let poststop =
+                    hooks.map(|hooks| Box::new((hooks.poststop.clone(), self.record.state(Status::Stopped))));
+                Err(Undone { error, poststop })
             }
         }
     }
 
-    fn steps(
-        &mut self,
-        child: &Child,
-        channel: &Channel,
-        moved: &mut Option<Moved>,
-    ) -> Result<Option<OwnedFd>> {
+    fn steps(&mut self, child: &Child, channel: &Channel) -> Result<Option<OwnedFd>> {
         if let Some(maps) = &self.inside.maps {
             idmap::write(child.pid, maps)?;
         }
@@ -344,7 +356,7 @@ impl Making<'_> {
             channel.tell(ToInit::IdsMapped).act(|| "tell the first process of its ids".to_owned())?;
         }
         if !self.inside.devices.is_empty() {
-            *moved = Some(self.move_devices(child)?);
+            self.moved = Some(self.move_devices(child)?);
         }
         let cgroup_error = |source| Error::Cgroup { id: self.record.id.clone(), source };
         if let Some(scope) = &self.record.scope {
@@ -396,7 +408,7 @@ impl Making<'_> {
         loop {
             match channel.next().act(|| "listen to the first process".to_owned())? {
                 Some(FromInit::AwaitHooks) => {
-                    *self.undone = Some(Undone { spec: self.spec.clone(), record: self.record.clone() });
+                    self.has_run_hooks = true;
                     if let Some(hooks) = &self.spec.hooks {
                         let state = self.record.state(Status::Creating);
                         hooks::run("prestart", &hooks.prestart, &state)?;
