@@ -44,6 +44,7 @@ pub mod task_template;
 pub mod team;
 pub mod template;
 pub mod time;
+pub mod url;
 pub mod volume;
 pub mod words;
 

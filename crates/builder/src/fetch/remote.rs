@@ -10,6 +10,7 @@ use crate::files::copy::is_archive;
 use crate::inputs::Inputs;
 use crate::journal::Journal;
 use gantry_dockerfile::Git;
+use gantry_model::url::without_logins;
 use std::sync::Arc;
 
 /// A site whose repositories have always been named without a scheme.
@@ -40,7 +41,10 @@ impl Builder {
             let unfolded = async {
                 let file = got?;
                 let material = Material { uri: bare(url), algorithm: "sha256", digest: file.digest.hex() };
-                Ok(self.unfold(&inputs.permit().tenant().key(url), file).await?.with_material(material))
+                Ok(self
+                    .unfold(&inputs.permit().tenant().key(&without_logins(url)), file)
+                    .await?
+                    .with_material(material))
             };
             return entry.done(unfolded.await);
         };

@@ -13,6 +13,7 @@ use gantry_images::hasher::Hasher;
 use gantry_linux::root::FileTime;
 use gantry_model::build::{Entry, Kind};
 use gantry_model::digest::Digest;
+use gantry_model::url::without_logins;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,8 +70,9 @@ pub(crate) async fn get(
     inputs: &dyn Inputs,
     reporter: &Reporter,
 ) -> Result<File> {
-    let key = inputs.permit().tenant().key(url);
-    let download = |newer| download(builder.contexts().receive(&key), url, newer, checksum, reporter);
+    let shown = without_logins(url);
+    let key = inputs.permit().tenant().key(&shown);
+    let download = |newer| download(builder.contexts().receive(&key), &shown, newer, checksum, reporter);
     let kept = builder.contexts().find(&key).and_then(|context| Some((About::of(&context)?, context)));
     let file = |about: About, context| File {
         context,
@@ -86,7 +88,7 @@ pub(crate) async fn get(
             None => check(&about.digest, checksum).map(|()| file(about, context)),
         };
     }
-    let missing = || Error::from(Cause::Client(format!("{url}: the server says that nothing has changed")));
+    let missing = || Error::from(Cause::Client(format!("{shown}: the server says that nothing has changed")));
     let newer = ask(builder, url, &Version::default(), inputs).await?.ok_or_else(missing)?;
     download(newer).await.map(|(about, context)| file(about, context))
 }

@@ -219,3 +219,17 @@ fn a_context_may_be_a_repository_an_archive_or_a_dockerfile() {
         assert_eq!(fs::metadata(lab.node.path().join("build")).unwrap().mode() & 0o777, 0o700);
     });
 }
+
+#[test]
+fn the_password_of_a_url_is_neither_shown_nor_kept() {
+    on_lab(async |lab| {
+        let server = Server::start(&lab);
+        fs::write(server.folder.join("f"), "one").unwrap();
+        let url = server.address.replace("://", "://me:hush-hush@");
+        let outcome = lab.build(&lab.client("c"), &format!("FROM scratch\nADD {url}/f /f\n")).await;
+        let shown = format!("{:?} {:?}", outcome.events, outcome.built().config);
+        assert!(shown.contains(&server.address) && !shown.contains("hush-hush"), "{shown}");
+        let kept = Command::new("grep").args(["-rl", "hush-hush"]).arg(lab.node.path()).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&kept.stdout), "");
+    });
+}

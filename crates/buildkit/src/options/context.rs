@@ -46,18 +46,12 @@ impl fmt::Debug for Context {
             Context::Input(text) => ("Input", text),
             Context::Image(text) => ("Image", text),
             Context::Layout(text) => ("Layout", text),
-            Context::Remote(text) => return write!(f, "Remote({:?})", without_login(text)),
+            Context::Remote(text) => {
+                return write!(f, "Remote({:?})", gantry_model::url::without_logins(text));
+            }
         };
         f.debug_tuple(name).field(text).finish()
     }
-}
-
-/// An address without `user:password@`.
-fn without_login(address: &str) -> String {
-    let Some((scheme, rest)) = address.split_once("://") else { return address.to_owned() };
-    let host_ends = rest.find('/').unwrap_or(rest.len());
-    let host_begins = rest[..host_ends].rfind('@').map_or(0, |at| at + 1);
-    format!("{scheme}://{}", &rest[host_begins..])
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use crate::mode::Mode;
 use crate::path;
 use crate::step::{self, History, Item, Operation, Selection, Source};
 use gantry_model::digest::Digest;
+use gantry_model::url::without_logins;
 
 /// What only one of the two instructions has.
 enum Kind<'a> {
@@ -40,7 +41,7 @@ impl Evaluator<'_> {
         let target = self.word(&files.target, written)?;
         let mut created_by = beginning(kind, &owner, &mode);
         let mut items = self.sources(&sources, kind, written)?;
-        sources.iter().for_each(|source| created_by.extend([" ", source]));
+        sources.iter().for_each(|source| created_by.extend([" ", &without_logins(source)]));
         for heredoc in &files.heredocs {
             let mut content = heredoc.stripped();
             if heredoc.has_variables {
@@ -62,7 +63,7 @@ impl Evaluator<'_> {
             exclude: Patterns::new(&files.exclude)
                 .map_err(|problem| fail(written, InvalidStep::Pattern(problem.0)))?,
         });
-        let title = self.title(written)?;
+        let title = without_logins(&self.title(written)?);
         self.push(operation, Some(History { created_by, empty_layer: false }), title, written)
     }
 

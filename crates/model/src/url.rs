@@ -1,0 +1,32 @@
+//! Web addresses in what people read.
+
+/// A text whose web addresses have no `user:password@`. A user alone goes too, because it may be a token.
+pub fn without_logins(text: &str) -> String {
+    let mut parts = text.split("://");
+    let mut shown = parts.next().unwrap_or_default().to_owned();
+    for rest in parts {
+        let authority =
+            rest.split(|letter: char| letter == '/' || letter.is_whitespace()).next().unwrap_or_default();
+        // The user of SSH is part of the address.
+        let login =
+            authority.rfind('@').filter(|at| !shown.ends_with("ssh") || authority[..*at].contains(':'));
+        shown.extend(["://", &rest[login.map_or(0, |at| at + 1)..]]);
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_logins_go() {
+        assert_eq!(
+            without_logins("ADD https://me:p@ss@host/a@b http://token@h /x"),
+            "ADD https://host/a@b http://h /x"
+        );
+        for text in ["ssh://git@host:22/a.git", "git@host:a.git", "http://host a@b", "://", ""] {
+            assert_eq!(without_logins(text), text);
+        }
+    }
+}
