@@ -1,7 +1,7 @@
 //! Caches: folders that a `RUN --mount=type=cache` finds again in later builds.
 //!
-//! Each is named by the digest of its id, with a number if `sharing=private` made more than one. Their owner and mode are
-//! those that their first step asked for. The file `name` beside the content tells what it is.
+//! Each is named by the digest of its id, with a number if `sharing=private` made more than one. Another owner or mode
+//! makes another cache, as with BuildKit. The file `name` beside the content tells what it is.
 
 use crate::bases::blocking;
 use crate::error::{Result, io};
@@ -17,6 +17,14 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
+
+/// User, group and mode of a cache whose mount names none.
+const USUAL: (u32, u32, u32) = (0, 0, 0o755);
+
+/// User, group and mode of a mount's cache.
+pub(crate) fn owner_and_mode(access: &Access) -> (u32, u32, u32) {
+    (access.uid.unwrap_or(USUAL.0), access.gid.unwrap_or(USUAL.1), access.mode.unwrap_or(USUAL.2))
+}
 
 /// The caches of a node.
 pub(crate) struct Caches {
@@ -85,7 +93,7 @@ impl Caches {
         first: Option<(Arc<Tree>, String)>,
     ) -> Result<Guard> {
         // A cache that begins with other files is another cache.
-        let identity = match first.clone() {
+        let mut identity = match first.clone() {
             Some((tree, path)) => {
                 let content =
                     blocking("reading files for a cache", move || Ok(of_path(&tree, &path)?)).await?;
@@ -93,6 +101,9 @@ impl Caches {
             }
             None => id.to_owned(),
         };
+        if owner_and_mode(access) != USUAL {
+            identity += &format!("\0{:?}", owner_and_mode(access));
+        }
         let name = Digest::of(identity.as_bytes()).hex();
         let guard = loop {
             let freed = self.freed.notified();
@@ -191,9 +202,9 @@ fn make(
     if let Some((tree, path)) = first {
         copy::fill(&tree, &path, &half)?;
     }
-    chown(&half, Some(access.uid.unwrap_or(0)), Some(access.gid.unwrap_or(0))).map_err(io("own", &half))?;
-    let mode = fs::Permissions::from_mode(access.mode.unwrap_or(0o755));
-    fs::set_permissions(&half, mode).map_err(io("change mode of", &half))?;
+    let (uid, gid, mode) = owner_and_mode(access);
+    chown(&half, Some(uid), Some(gid)).map_err(io("own", &half))?;
+    fs::set_permissions(&half, fs::Permissions::from_mode(mode)).map_err(io("change mode of", &half))?;
     fs::rename(&half, content).map_err(io("rename to", content))
 }
 

@@ -3,15 +3,13 @@
 mod around;
 mod devices;
 
-pub(crate) use around::digest_of_mounts;
+pub(crate) use around::{Around, digest_of_mounts};
 
 use crate::error::{Cause, Error, Result};
 use crate::files::tree::{End, Tree, TreeError};
 use crate::journal::Entry;
 use crate::request::Surroundings;
-use crate::step::Trees;
 use crate::work::Work;
-use around::Around;
 use futures_util::StreamExt;
 use gantry_dockerfile::{Network, Run, Security};
 use gantry_engine::{Rootfs, StdStream, Transient, TransientRequest};
@@ -54,10 +52,9 @@ pub(crate) async fn run(
     run: &Run,
     folders: &[PathBuf],
     draft: Draft,
-    trees: &Trees,
+    mut around: Around,
     entry: &Entry,
 ) -> Result<Draft> {
-    let mut around = Around::of(work, run, trees).await?;
     let places = around.places();
     let mut spec = spec(work, run, &mut around)?;
     work.inputs.permit().run(&mut spec).await?;

@@ -124,24 +124,29 @@ async fn make(work: &Work, below: Below<'_>, step: &Step, found: Found, entry: &
     let folders = images.folders_of(below.layers);
     let (draft, operation) = (images.draft()?, step.operation.clone());
     let (rewrite, begun) = (work.rewrite(&operation), Timestamp::now());
-    let draft = match operation {
+    let (draft, key) = match operation {
         Operation::Run(command) => {
-            let ran = run::run(work, &command, &folders, draft, &trees, entry).await;
-            ran.map_err(|error| run::explain(error, &below.stage.platform))?
+            let around = run::Around::of(work, &command, &trees).await?;
+            // The command has its own copy of the host's files now, so later changes do not count. After an earlier one, nobody can
+            // say to which files its result belongs, so nobody may find it.
+            let key = match key.is_still_right(work, &step.operation, &trees).await? {
+                true => key.digest,
+                false => Digest::of(format!("{} {}", key.digest, Timestamp::now()).as_bytes()),
+            };
+            let ran = run::run(work, &command, &folders, draft, around, entry).await;
+            (ran.map_err(|error| run::explain(error, &below.stage.platform))?, key)
         }
         other => {
             let whole = fetched.into_iter().map(|fetched| fetched.whole(work));
-            let (fetched, trees) = (try_join_all(whole).await?, trees.clone());
+            let (fetched, sources) = (try_join_all(whole).await?, trees.clone());
             let has_own_files = matches!(rewrite, Rewrite::Later(_));
-            let write = move || write(&other, (&trees, &fetched), &folders, draft, has_own_files);
-            blocking("copying files", write).await?
+            let write = move || write(&other, (&sources, &fetched), &folders, draft, has_own_files);
+            let draft = blocking("copying files", write).await?;
+            if !key.is_still_right(work, &step.operation, &trees).await? {
+                return Err(Cause::Changed.into());
+            }
+            (draft, key.digest)
         }
-    };
-    let key = match key.is_still_right(work, &step.operation, &trees).await? {
-        true => key.digest,
-        false if matches!(step.operation, Operation::Copy(_)) => return Err(Cause::Changed.into()),
-        // People go on working while a command runs. Nobody can say to which files its result belongs, so nobody may find it.
-        false => Digest::of(format!("{} {}", key.digest, Timestamp::now()).as_bytes()),
     };
     let (layers, title) = (below.layers.to_vec(), step.title.clone());
     let keep = move || {

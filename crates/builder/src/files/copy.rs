@@ -144,7 +144,7 @@ pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<()> 
     Ok(())
 }
 
-/// Copies a file, or what is in a folder, into a plain folder that somebody will write to.
+/// Copies a file, or a folder with its mode and owner, into a plain folder that somebody will write to.
 pub fn fill(tree: &Tree, path: &str, folder: &Path) -> Result<()> {
     let copy = Copy {
         items: Vec::new(),
@@ -156,7 +156,16 @@ pub fn fill(tree: &Tree, path: &str, folder: &Path) -> Result<()> {
     };
     let mut copier = Copier::new(&copy, &Layer { upper: folder, below: &[], has_own_files: true })?;
     for found in matches(tree, &Selection::Path(path.to_owned()))? {
+        let own = match &found.what {
+            // Clients do not send the mode of a context's own folder, so it does not count.
+            Object::Folder(source) if source.path().parent().is_some() => source.own_stat()?,
+            _ => None,
+        };
         copier.take(found, &Sieve::open(&copy.exclude), false)?;
+        if let Some(own) = own {
+            let described = File::open(folder).and_then(|folder| Attributes::of(&own).apply(&folder));
+            described.map_err(CopyError::refused("change", PathBuf::from(path)))?;
+        }
     }
     Ok(())
 }

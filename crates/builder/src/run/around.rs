@@ -20,7 +20,7 @@ const AGENT: &str = "/run/buildkit/ssh_agent";
 
 /// What a process sees beside its layers. Dropping this takes the mounts away.
 #[derive(Default)]
-pub(super) struct Around {
+pub(crate) struct Around {
     pub mounts: Vec<ContainerMount>,
     pub files: Vec<InjectedFile>,
     pub env: Vec<String>,
@@ -49,9 +49,10 @@ impl Around {
         let mut around = Around::default();
         let mut mounts: Vec<&Mount> = run.mounts.iter().collect();
         // Commands that take caches in different orders could wait for each other for ever.
+        // The host's files are copied after all waiting, because they may change.
         mounts.sort_by_key(|mount| match &mount.kind {
-            MountKind::Cache { id, .. } => Some(id),
-            _ => None,
+            MountKind::Cache { id, .. } => (false, Some((id, caches::owner_and_mode(&mount.access)))),
+            other => (matches!(other, MountKind::Bind { .. }), None),
         });
         for mount in mounts {
             around.add(work, mount, trees).await?;
@@ -85,7 +86,7 @@ impl Around {
                 self.shown.push(shown);
             }
             MountKind::Cache { id, from, path, sharing } => {
-                let identity = format!("{id}\0{from:?}\0{path}");
+                let identity = format!("{id}\0{from:?}\0{path}\0{:?}", caches::owner_and_mode(&mount.access));
                 let known = self.caches.iter().find(|(known, _)| *known == identity);
                 if let Some(folder) = known.map(|(_, cache)| cache.content().to_owned()) {
                     self.bind(&mount.target, &folder, !mount.read_only);

@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
 /// Changes whenever the same step gives another result than before.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// So many digests are remembered. They are a few megabytes.
 const MOST: usize = 20_000;
 
@@ -120,5 +120,5 @@ fn selected(copy: &Copy) -> String {
 /// the machine.
 fn around(with: &Surroundings) -> String {
     let hosts: Vec<&str> = with.hosts.iter().map(|(name, _)| name.as_str()).collect();
-    format!("{hosts:?} {} {:?} {:?}", with.network, with.shm_size, with.resources.ulimits)
+    format!("{hosts:?} {:?} {} {:?} {:?}", with.hostname, with.network, with.shm_size, with.resources.ulimits)
 }

@@ -119,23 +119,38 @@ fn a_stage_may_begin_with_files_or_with_another_build() {
 }
 
 #[test]
-fn a_result_is_not_found_again_if_its_files_changed_meanwhile() {
-    on_lab(|lab| async move {
-        let mut client = lab.client("open");
+fn a_result_belongs_to_the_files_that_its_command_saw() {
+    on_lab(async |lab| {
+        let mut client = lab.client("c");
         client.ignored = Some(Patterns::default());
         let file = client.folder.join("f");
-        fs::write(&file, "1").unwrap();
-        let dockerfile = "FROM BASE\nRUN --mount=target=/c cat /c/f\n";
+        fs::write(&file, "a").unwrap();
+        // The file changes while one build runs the command and the other waits for it. If that runs it too, the file changes back.
+        let text = "FROM BASE\nRUN --mount=target=/m cat /m/f >/seen; sleep 1; cat /seen; sleep 1\n";
         let changed = file.clone();
-        // The builder reads the output before it looks whether the command has ended.
         let journal = Journal::new(move |event| {
-            if let Event::Output(_) = event {
-                fs::write(&changed, "2").unwrap();
+            if let Event::Output(seen) = event {
+                fs::write(&changed, if seen.data == b"a" { "b" } else { "a" }).unwrap();
             }
         });
-        lab.run(&client, dockerfile, journal).await.unwrap();
-        fs::write(&file, "1").unwrap();
-        assert_eq!(build(&lab, &client, dockerfile).await.len(), 1);
-        assert_eq!(build(&lab, &client, dockerfile).await.len(), 0);
+        let build = || lab.run(&client, text, journal.clone());
+        tokio::try_join!(build(), build()).unwrap();
+        for content in ["a", "b"] {
+            fs::write(&file, content).unwrap();
+            assert_eq!(lab.read(lab.build(&client, text).await.built(), "seen").unwrap(), content);
+        }
+    });
+}
+
+#[test]
+fn mounts_have_the_mode_and_the_owner_that_they_are_given() {
+    on_lab(async |lab| {
+        let mut client = lab.client("c");
+        client.ignored = Some(Patterns::default());
+        fs::create_dir(client.folder.join("open")).unwrap();
+        fs::set_permissions(client.folder.join("open"), Permissions::from_mode(0o777)).unwrap();
+        let text = "FROM BASE\nRUN --mount=type=cache,target=/c true\nUSER 7\n\
+            RUN --mount=type=cache,target=/c,uid=7 --mount=source=open,target=/open,rw echo >/c/x && echo >/open/x\n";
+        lab.build(&client, text).await.built();
     });
 }
