@@ -2,29 +2,66 @@
 //! the size of the cluster.
 
 use super::Term;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-/// The next round waits so many times as long as the last one took, up to the debounce time.
+/// A round owes a pause of so many times its own length, up to the debounce time.
 const SHARE: u32 = 100;
+/// So many of the longest pauses may be owed. The start of a task is a few changes in a row, and none of them should wait.
+const CREDIT: u32 = 4;
+
+/// Spaces the rounds, so that a busy cluster's changes are gathered into one message.
+struct Pace {
+    debounce: Duration,
+    /// When all pauses so far would be over.
+    even: Instant,
+}
+
+impl Pace {
+    /// Notes a round. Returns the time from its beginning to the next one.
+    fn after(&mut self, begun: Instant, took: Duration) -> Duration {
+        self.even = self.even.max(begun) + (took * SHARE).min(self.debounce);
+        (self.even - begun).saturating_sub(self.debounce * CREDIT)
+    }
+}
 
 pub async fn run(term: Term) {
     let manager = &term.manager;
     let mut changes = manager.store.watch();
     let mut surroundings = None;
+    let mut pace = Pace { debounce: manager.timing.debounce, even: Instant::now() };
     loop {
         changes.borrow_and_update();
         let begun = Instant::now();
         let now = Some((manager.store.members(), manager.heartbeat()));
         let is_for_all = std::mem::replace(&mut surroundings, now.clone()) != now;
         manager.announce(is_for_all);
-        // A task on a quiet cluster starts at once. With many nodes or tasks, changes are gathered into one message.
-        let next = begun + (begun.elapsed() * SHARE).min(manager.timing.debounce);
+        let next = begun + pace.after(begun, begun.elapsed());
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             () = term.end.cancelled() => return,
         }
         if next > Instant::now() {
             tokio::time::sleep_until(next.into()).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_rounds_come_at_once_and_then_one_for_each_debounce_time() {
+        let (debounce, mut now) = (Duration::from_millis(100), Instant::now());
+        let mut pace = Pace { debounce, even: now };
+        for _ in 0..2 {
+            let pauses = [(); 7].map(|()| {
+                let pause = pace.after(now, Duration::from_millis(5));
+                now += pause;
+                pause.as_millis()
+            });
+            assert_eq!(pauses, [0, 0, 0, 0, 100, 100, 100]);
+            now += debounce * CREDIT;
         }
     }
 }
