@@ -215,7 +215,7 @@ impl ImageSource {
 #[derive(Debug, Clone)]
 pub struct TaskContext {
     /// The task: specification, addresses, host ports.
-    pub task: Task,
+    pub task: Shared<Task>,
     /// This node, for templates.
     pub node_id: NodeId,
     /// This node's host name, for templates.

@@ -328,7 +328,11 @@ fn take(
 ) {
     tracks.retain(|subject, track| match subject {
         Subject::Node => true,
-        Subject::Container(id) => known.contains(id),
+        Subject::Container(id) => {
+            // With thousands of containers, readings are rarer, and a full list would be many hours.
+            track.age(now.1);
+            known.contains(id)
+        }
         Subject::Service(_) | Subject::Volume(_) => track.age(now.1),
     });
     let mut services: HashMap<Subject, Values> = HashMap::new();

@@ -152,7 +152,7 @@ where
         Ok(Err(error)) => tracing::debug!(%error, "read a request head"),
         Err(_) => tracing::debug!("client sent no request"),
     }
-    memory::client_left();
+    memory::work_ended();
 }
 
 async fn ordinary<C>(stream: Prefixed<C>, client: Client, cord: Cord, router: Router, stop: CancellationToken)

@@ -5,6 +5,7 @@ use super::reports::Reports;
 use crate::error::Error;
 use crate::executor::{Adopted, TaskController, TaskError, TaskExit};
 use gantry_model::id::TaskId;
+use gantry_model::shared::Shared;
 use gantry_model::task::{Goal, PortStatus, Task, TaskContainerStatus, TaskState, TaskStatus};
 use std::future::Future;
 use std::sync::Arc;
@@ -53,7 +54,7 @@ pub struct Runner {
 impl Runner {
     /// Starts a runner for a task.
     pub fn start(
-        task: Task,
+        task: Shared<Task>,
         controller: Arc<dyn TaskController>,
         reports: Arc<Reports>,
         everywhere: Everywhere,
@@ -83,7 +84,7 @@ impl Runner {
 }
 
 struct Driver {
-    task: Task,
+    task: Shared<Task>,
     controller: Arc<dyn TaskController>,
     reports: Arc<Reports>,
     everywhere: Everywhere,
@@ -321,7 +322,7 @@ mod tests {
     fn run(task: Task, controller: Arc<Stoppable>, settled: watch::Receiver<u64>) -> (Runner, Arc<Reports>) {
         let reports = Arc::new(Reports::new(Default::default()));
         let (everywhere, lease) = (Everywhere(settled), Lease::default());
-        (Runner::start(task, controller, Arc::clone(&reports), everywhere, lease, Goal::Run), reports)
+        (Runner::start(task.into(), controller, Arc::clone(&reports), everywhere, lease, Goal::Run), reports)
     }
 
     /// How long a task runs on after the request to stop, if all nodes know of it after `known`.

@@ -6,6 +6,7 @@ use crate::executor::{FrontDoor, ImageSource, TaskContext};
 use gantry_model::id::{ConfigId, SecretId, TaskId};
 use gantry_model::overlay::OverlayState;
 use gantry_model::secret::{Config, Secret};
+use gantry_model::shared::Shared;
 use gantry_model::task::{Goal, Task, TaskState, TaskStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -102,7 +103,7 @@ impl Worker {
         self.agent.shared.reports.retain(listed);
     }
 
-    fn task(&mut self, task: &Task, received: &Received) {
+    fn task(&mut self, task: &Shared<Task>, received: &Received) {
         let goal = Goal::of(task.desired_state);
         // The managers know the end of this task, but the agent does not: its file was lost. The container
         // may still exist.

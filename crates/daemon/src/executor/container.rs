@@ -466,7 +466,7 @@ mod tests {
         let data = DataSpec { name: "key".into(), data: "c2VjcmV0".into(), ..DataSpec::default() };
         let secret = Secret { id: SecretId::parse("s1").unwrap(), spec: data, ..Secret::default() };
         TaskContext {
-            task,
+            task: task.into(),
             node_id: NodeId::parse("n1").unwrap(),
             hostname: "host1".into(),
             secrets: vec![secret],

@@ -6,6 +6,7 @@ use super::container::{
 use super::failure::Failure;
 use super::{OwnNetworks, RunLogs, find, functions, handover, hooks, listening};
 use crate::pull::Puller;
+use crate::server::memory;
 use crate::telemetry::span::{self, Place, step};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -149,7 +150,10 @@ impl Controller {
         };
         let fields =
             [("gantry.service.name", task.service_name.as_str()), ("gantry.task.id", task.id.as_str())];
-        span::within(Some(cause), &format!("{act} task {name}"), &fields, |_| String::new(), work).await
+        let done =
+            span::within(Some(cause), &format!("{act} task {name}"), &fields, |_| String::new(), work).await;
+        memory::work_ended();
+        done
     }
 
     fn spec(&self) -> Option<&ContainerSpec> {

@@ -166,7 +166,7 @@ mod tests {
         let templating = serde_json::from_value(json!({"Name": "golang"})).unwrap();
         let config = DataSpec { name: "app".into(), data, templating, ..DataSpec::default() };
         let context = TaskContext {
-            task: gantry_model::task::Task::default(),
+            task: Default::default(),
             node_id: gantry_model::id::NodeId::parse("n1").unwrap(),
             hostname: "host1".into(),
             secrets: vec![Secret { id: SecretId::parse("s1").unwrap(), spec: secret, ..Secret::default() }],

@@ -13,6 +13,7 @@ use gantry_engine::{AttachOptions, ContainerView, Engine, ErrorKind, Flow, LogLi
 use gantry_linux::netns::NetNs;
 use gantry_model::container::ContainerStatus;
 use gantry_model::job::{Call, Resident};
+use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskContainerStatus};
 use http::header::{CONTENT_TYPE, HOST};
 use http::{Request, StatusCode};
@@ -56,13 +57,13 @@ enum Stage {
 pub(super) struct Caller {
     engine: Engine,
     logs: RunLogs,
-    task: Task,
+    task: Shared<Task>,
     call: Call,
     stage: Mutex<Stage>,
 }
 
 impl Caller {
-    pub fn new(engine: Engine, logs: RunLogs, task: Task, call: Call) -> Self {
+    pub fn new(engine: Engine, logs: RunLogs, task: Shared<Task>, call: Call) -> Self {
         Self { engine, logs, task, call, stage: Mutex::new(Stage::Idle) }
     }
 

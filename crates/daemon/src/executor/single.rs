@@ -50,7 +50,7 @@ pub fn request(
         ..Task::default()
     };
     let context = TaskContext {
-        task,
+        task: task.into(),
         node_id: Default::default(),
         hostname: hostname.to_owned(),
         secrets: state.secrets().iter().map(|secret| secret.as_ref().clone()).collect(),

@@ -128,7 +128,12 @@ fn request(service: ServiceSpec, socket: Option<&Path>) -> Result<CreateRequest,
         spec: template.into(),
         ..Task::default()
     };
-    let context =
-        TaskContext { task, node_id: Default::default(), hostname: "node".to_owned(), secrets, configs };
+    let context = TaskContext {
+        task: task.into(),
+        node_id: Default::default(),
+        hostname: "node".to_owned(),
+        secrets,
+        configs,
+    };
     container::request(&context, socket, |_| Ok(COMPANION.to_owned()))
 }

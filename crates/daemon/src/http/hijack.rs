@@ -125,7 +125,7 @@ impl Hijack {
                 Ok(connection) => serve(TokioIo::new(connection)).await,
                 Err(error) => tracing::debug!(%error, "client went before its connection was upgraded"),
             }
-            memory::client_left();
+            memory::work_ended();
         });
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -217,7 +217,7 @@ impl Session {
             },
             Err(error) => tracing::debug!(%error, "client went before its connection was upgraded"),
         }
-        memory::client_left();
+        memory::work_ended();
     }
 
     async fn run_on(self, connection: impl AsyncRead + AsyncWrite + Unpin + Send, wire: Wire) {
