@@ -1,10 +1,15 @@
 //! Reports: the observed statuses of this node's tasks, and which of them the leader has not confirmed yet.
 
 use gantry_model::id::TaskId;
-use gantry_model::task::TaskStatus;
+use gantry_model::task::{TaskState, TaskStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::sync::{Notify, watch};
+
+/// No decision waits for the states before `Ready`. They are told only if they last so long, because each report is an entry of
+/// the managers' log.
+const BRIEF: Duration = Duration::from_millis(100);
 
 /// All reports.
 pub struct Reports {
@@ -90,16 +95,26 @@ impl Reports {
     /// Waits for unsent reports, and takes them.
     pub async fn take(&self) -> Vec<(TaskId, TaskStatus)> {
         loop {
-            {
-                let mut inner = self.lock();
-                let unsent = std::mem::take(&mut inner.unsent);
-                if !unsent.is_empty() {
-                    return unsent
-                        .into_iter()
-                        .filter_map(|task| inner.known.get(&task).cloned().map(|status| (task, status)))
-                        .collect();
-                }
+            self.until_unsent(TaskState::New).await;
+            let _lasts = tokio::time::timeout(BRIEF, self.until_unsent(TaskState::Ready)).await;
+            let mut inner = self.lock();
+            let unsent = std::mem::take(&mut inner.unsent).into_iter();
+            let taken: Vec<_> = unsent
+                .filter_map(|task| inner.known.get(&task).cloned().map(|status| (task, status)))
+                .collect();
+            if !taken.is_empty() {
+                return taken;
             }
+        }
+    }
+
+    /// Waits for an unsent report of this state, or a later one.
+    async fn until_unsent(&self, state: TaskState) {
+        let is_there = || {
+            let inner = self.lock();
+            inner.unsent.iter().filter_map(|task| inner.known.get(task)).any(|status| status.state >= state)
+        };
+        while !is_there() {
             self.unsent.notified().await;
         }
     }
@@ -118,7 +133,6 @@ impl Reports {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_model::task::TaskState;
 
     fn status(state: TaskState) -> TaskStatus {
         TaskStatus { state, ..TaskStatus::default() }
@@ -137,6 +151,17 @@ mod tests {
         assert_eq!(reports.get(&task), Some(at(1, TaskState::Running)));
         reports.put(&task, at(3, TaskState::Failed));
         assert_eq!(reports.get(&task), Some(at(3, TaskState::Failed)));
+    }
+
+    #[tokio::test]
+    async fn a_preparation_is_told_only_if_it_lasts() {
+        use futures_util::FutureExt as _;
+        let (reports, task) = (Reports::new(BTreeMap::new()), TaskId::from_random([1; 17]));
+        reports.put(&task, status(TaskState::Preparing));
+        assert_eq!(reports.take().now_or_never(), None);
+        assert_eq!(reports.take().await, [(task.clone(), status(TaskState::Preparing))]);
+        reports.put(&task, status(TaskState::Ready));
+        assert_eq!(reports.take().now_or_never(), Some(vec![(task, status(TaskState::Ready))]));
     }
 
     #[tokio::test]
