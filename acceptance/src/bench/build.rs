@@ -7,6 +7,7 @@ use crate::docker::Docker;
 use crate::image;
 use crate::newest;
 use crate::nodes::Nodes;
+use crate::packages::once;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ const ROUNDS: usize = 5;
 const FOLDERS: usize = 200;
 const FILES: usize = 100;
 
-const CASES: [&str; 8] = [
+const CASES: [&str; 9] = [
     "20 steps, all run",
     "20 steps, all cached",
     "one file changed, 4 of 20 steps run",
@@ -24,11 +25,13 @@ const CASES: [&str; 8] = [
     "one of 20 000 files changed",
     "docker import of 200 MB",
     "docker commit of 200 MB",
+    "docker import of a Debian system",
 ];
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
     let tree = newest::docker()?;
+    let debian = debian()?;
     let nodes = Nodes::up("bench", 1);
     let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
     let dockerd = Dockerd::start_from(&tree, &netns, &nodes.registry())?;
@@ -49,6 +52,8 @@ pub fn run() -> Result<(), String> {
     for round in 0..ROUNDS {
         for side in &mut sides {
             side.round(round)?;
+            side.time(8, &["import", &debian.display().to_string(), "debian:1"])?;
+            expect(&side.docker, &["rmi", "debian:1"])?;
         }
         let small = sides[0].folder.join("small").display().to_string();
         cached.push(timed(|| expect(&own, &["build", "-t", "small", &small]))?);
@@ -61,7 +66,36 @@ pub fn run() -> Result<(), String> {
     println!("builds by the stock client, {ROUNDS} rounds in turn, medians in ms");
     table(&["case", "gantry", "docker", "gantry's part of it"], &rows.collect::<Vec<_>>());
     println!("`gantry build`, 20 steps, all cached: {:.0} ms", median_ms(&mut cached));
+    println!(
+        "the archive of 200 MB has {}, and Debian's {}",
+        size(&nodes.path("large.tar"))?,
+        size(&debian)?
+    );
     Ok(())
+}
+
+/// A root file system of 200 MB. The other archive has programs of this machine, which may be few and large.
+fn debian() -> Result<PathBuf, String> {
+    Ok(once(&newest::beside("")?.display().to_string(), "debian-12-python.tar", |half| {
+        let mut command = std::process::Command::new("mmdebstrap");
+        command
+            .args([
+                "--quiet",
+                "--variant=minbase",
+                "--include=python3",
+                "--dpkgopt=force-unsafe-io",
+                "bookworm",
+            ])
+            .arg(half)
+            .arg("http://deb.debian.org/debian");
+        command
+    }))
+}
+
+fn size(archive: &Path) -> Result<String, String> {
+    let bytes = read(archive)?;
+    let entries = tar::Archive::new(bytes.as_slice()).entries().map_or(0, Iterator::count);
+    Ok(format!("{entries} entries in {} MB", bytes.len() / 1_000_000))
 }
 
 /// An engine with projects of its own.
@@ -103,7 +137,10 @@ impl Side {
         write(&small.join("f7"), &format!("start {round}\n"))?;
         let (at, changed) = (small.display().to_string(), small.join("f7"));
         self.time(0, &["build", "-t", "small", &at])?;
-        self.time(1, &["build", "-t", "small", &at])?;
+        // Nearly all of this is the client's time, which varies by more than the two engines differ.
+        for _ in 0..ROUNDS {
+            self.time(1, &["build", "-t", "small", &at])?;
+        }
         write(&changed, &format!("changed {round}\n"))?;
         self.time(2, &["build", "-t", "small", &at])?;
         let (at, changed) = (tree.display().to_string(), tree.join("d100/f50"));
