@@ -41,7 +41,7 @@ mod trust;
 pub use auth::RegistryAuth;
 pub use connect::ConnectError;
 pub use error::ClientError;
-pub use fetch::{Download, Version, exchange, fetch, fetch_newer, tell};
+pub use fetch::{Download, Version, exchange, fetch, fetch_newer, split_login, tell};
 pub use insecure::InsecureRegistries;
 pub use login::login;
 pub use peer::{Peer, Pieces, REPLICATED};
@@ -573,9 +573,9 @@ fn header(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
-/// An address without its query, which may carry a signature that is as secret as a password.
+/// An address without its login, and without its query, which may carry a signature that is as secret as a password.
 fn shown(url: &str) -> String {
-    url.split('?').next().unwrap_or_default().to_owned()
+    gantry_model::url::without_logins(url.split('?').next().unwrap_or_default())
 }
 
 fn range_starts_at(answer: &Answer, offset: u64) -> bool {

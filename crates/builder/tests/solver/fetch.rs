@@ -11,6 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
+/// `me:hush-hush`
+const BASIC: &str = "Basic bWU6aHVzaC1odXNo";
+
 /// A server of files on this thread's loopback. It ends with the test's process.
 struct Server {
     folder: PathBuf,
@@ -59,7 +62,7 @@ fn answer(mut stream: TcpStream, folder: &Path, seen: &Mutex<Vec<(String, u16)>>
     let content = fs::read(folder.join(path.split('?').next().unwrap_or_default().trim_start_matches('/')));
     let (status, content) = match content {
         _ if path.starts_with("/private")
-            && headers.get("authorization").is_none_or(|h| h != "Bearer open") =>
+            && headers.get("authorization").is_none_or(|h| h != "Bearer open" && h != BASIC) =>
         {
             (401, Vec::new())
         }
@@ -221,13 +224,14 @@ fn a_context_may_be_a_repository_an_archive_or_a_dockerfile() {
 }
 
 #[test]
-fn the_password_of_a_url_is_neither_shown_nor_kept() {
+fn the_password_of_a_url_is_sent_and_neither_shown_nor_kept() {
     on_lab(async |lab| {
         let server = Server::start(&lab);
-        fs::write(server.folder.join("f"), "one").unwrap();
+        fs::write(server.folder.join("private"), "one").unwrap();
         let url = server.address.replace("://", "://me:hush-hush@");
-        let outcome = lab.build(&lab.client("c"), &format!("FROM scratch\nADD {url}/f /f\n")).await;
-        let shown = format!("{:?} {:?}", outcome.events, outcome.built().config);
+        let outcome = lab.build(&lab.client("c"), &format!("FROM scratch\nADD {url}/private /f\n")).await;
+        let failed = lab.build(&lab.client("d"), &format!("FROM scratch\nADD {url}/missing /f\n")).await;
+        let shown = format!("{} {:?} {:?}", failed.error(), outcome.events, outcome.built().config);
         assert!(shown.contains(&server.address) && !shown.contains("hush-hush"), "{shown}");
         let kept = Command::new("grep").args(["-rl", "hush-hush"]).arg(lab.node.path()).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&kept.stdout), "");

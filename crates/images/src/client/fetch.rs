@@ -3,6 +3,8 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use http::header::{
@@ -11,6 +13,7 @@ use http::header::{
 };
 use http::{HeaderValue, Method, StatusCode, Uri};
 use http_body_util::BodyExt;
+use percent_encoding::percent_decode_str;
 use tokio::io::AsyncRead;
 use tokio_util::io::StreamReader;
 
@@ -152,7 +155,10 @@ fn transport(url: &str, registries: &Arc<Registries>) -> Result<(String, Transpo
 
 /// Asks for a file, and follows redirects to the first other answer.
 async fn follow(address: &str, mut headers: HeaderMap, registries: &Arc<Registries>) -> Result<Answer> {
-    let mut url = address.to_owned();
+    let (mut url, login) = split_login(address);
+    if let Some(login) = login {
+        headers.entry(http::header::AUTHORIZATION).or_insert(header(&login)).set_sensitive(true);
+    }
     for _ in 0..MAX_HOPS {
         let wrong = |what: &str| ClientError::Protocol { url: shown(&url), what: what.to_owned() };
         let (host, transport) = transport(&url, registries)?;
@@ -171,4 +177,41 @@ async fn follow(address: &str, mut headers: HeaderMap, registries: &Arc<Registri
         url = next;
     }
     Err(ClientError::Protocol { url: shown(&url), what: "too many redirects".to_owned() })
+}
+
+/// Takes `user:password` out of an address of the web, and makes it the value of `Authorization` (RFC 7617). Elsewhere a user
+/// belongs to the address.
+pub fn split_login(address: &str) -> (String, Option<String>) {
+    let split = || {
+        let (scheme, rest) =
+            address.split_once("://").filter(|(scheme, _)| ["http", "https"].contains(scheme))?;
+        let (login, _) = rest.split(['/', '?', '#']).next()?.rsplit_once('@')?;
+        let mut plain: Vec<u8> = percent_decode_str(login).collect();
+        if !plain.contains(&b':') {
+            plain.push(b':');
+        }
+        Some((
+            format!("{scheme}://{}", &rest[login.len() + 1..]),
+            Some(format!("Basic {}", STANDARD.encode(plain))),
+        ))
+    };
+    split().unwrap_or_else(|| (address.to_owned(), None))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_is_taken_out_of_an_address() {
+        let basic = |login| Some(format!("Basic {}", STANDARD.encode(login)));
+        assert_eq!(
+            split_login("https://me:p%40ss@h:1/a@b.git"),
+            ("https://h:1/a@b.git".to_owned(), basic("me:p@ss"))
+        );
+        assert_eq!(split_login("http://token@h/r.git"), ("http://h/r.git".to_owned(), basic("token:")));
+        for plain in ["https://h/a@b.git", "https://h?a@b", "ssh://git@h/r.git", "git@h:r.git"] {
+            assert_eq!(split_login(plain), (plain.to_owned(), None));
+        }
+    }
 }

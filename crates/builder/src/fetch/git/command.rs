@@ -5,7 +5,7 @@ use crate::error::{Cause, Error, Result};
 use crate::inputs::Inputs;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use percent_encoding::percent_decode_str;
+use gantry_images::client::split_login;
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::Stdio;
@@ -57,12 +57,9 @@ impl Caller {
         let mut settings: Vec<(String, String)> =
             SETTINGS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let mut env: Vec<(OsString, OsString)> = Vec::new();
-        let (remote, login) = without_login(remote);
+        let (remote, login) = split_login(remote);
         if let Some((scheme, host)) = web_host(&remote) {
-            let header = match authorization(host, inputs).await? {
-                Some(header) => Some(header),
-                None => login.map(|login| format!("basic {}", STANDARD.encode(login))),
-            };
+            let header = authorization(host, inputs).await?.or(login);
             // Other servers, as those of submodules, do not get it.
             let setting = format!("http.{scheme}://{host}/.extraHeader");
             settings.extend(header.map(|header| (setting, format!("Authorization: {header}"))));
@@ -130,18 +127,6 @@ fn web_host(remote: &str) -> Option<(&str, &str)> {
     Some((scheme, rest.split('/').next().unwrap_or_default()))
 }
 
-/// Takes `user:password` out of an address of the web. Elsewhere a user belongs to the address.
-fn without_login(remote: &str) -> (String, Option<Vec<u8>>) {
-    let Some((scheme, place)) = web_host(remote) else { return (remote.to_owned(), None) };
-    let Some((login, host)) = place.rsplit_once('@') else { return (remote.to_owned(), None) };
-    let rest = &remote[scheme.len() + "://".len() + place.len()..];
-    let mut login: Vec<u8> = percent_decode_str(login).collect();
-    if !login.contains(&b':') {
-        login.push(b':');
-    }
-    (format!("{scheme}://{host}{rest}"), Some(login))
-}
-
 /// The header that the client gives for a host, by the names of BuildKit's secrets.
 async fn authorization(host: &str, inputs: &dyn Inputs) -> Result<Option<String>> {
     for name in ["GIT_AUTH_HEADER", "GIT_AUTH_TOKEN"] {
@@ -155,23 +140,4 @@ async fn authorization(host: &str, inputs: &dyn Inputs) -> Result<Option<String>
         }
     }
     Ok(None)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_login_is_taken_out_of_an_address() {
-        let taken = |remote: &str| {
-            let (remote, login) = without_login(remote);
-            (remote, login.map(|login| String::from_utf8(login).unwrap()))
-        };
-        let expected = ("https://h:1/a@b.git".to_owned(), Some("me:p@ss".to_owned()));
-        assert_eq!(taken("https://me:p%40ss@h:1/a@b.git"), expected);
-        assert_eq!(taken("http://token@h/r.git"), ("http://h/r.git".to_owned(), Some("token:".to_owned())));
-        for plain in ["https://h/a@b.git", "ssh://git@h/r.git", "git@h:r.git"] {
-            assert_eq!(taken(plain), (plain.to_owned(), None));
-        }
-    }
 }

@@ -20,6 +20,7 @@ use gantry_images::oci::IndexPlatform;
 use gantry_images::{LayerStatus, Progress, ProgressSink, PullOptions, RegistryAuth, Store};
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
+use gantry_model::url::without_logins;
 use gantry_rights::{Act, Kind, Verb};
 use http::StatusCode;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -178,7 +179,7 @@ impl Import {
             changes: call.query.all("changes").map(str::to_owned).collect(),
             message: match call.query.text("message") {
                 Some(message) if !message.is_empty() => message.to_owned(),
-                _ => format!("Imported from {}", call.query.text("fromSrc").unwrap_or("-")),
+                _ => without_logins(&format!("Imported from {}", call.query.text("fromSrc").unwrap_or("-"))),
             },
             platform,
         };
@@ -220,7 +221,7 @@ async fn import_from(daemon: &Arc<Daemon>, actor: &Actor, call: &Call, address: 
     progress::run(move |reports| async move {
         let opened = fetch(&address, daemon.puller.registries()).await;
         let archive = opened.map_err(gantry_images::Error::from)?;
-        let _ = reports.send(JsonMessage::status(format!("Downloading from {address}")));
+        let _ = reports.send(JsonMessage::status(format!("Downloading from {}", without_logins(&address))));
         import.run(&daemon, archive, &reports).await
     })
     .await
