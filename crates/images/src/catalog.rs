@@ -23,7 +23,7 @@ use std::time::Duration;
 use disk::Disk;
 use gantry_database::Database;
 use gantry_model::digest::{Digest, ImageId};
-use gantry_model::format::Newer;
+use gantry_model::format::{Head, Newer};
 use gantry_model::reference::Reference;
 use loose::{Document, is_container};
 use redb::{ReadableTable, TableDefinition};
@@ -321,10 +321,9 @@ fn prepare(db: &Database) -> Result<()> {
         let mut table = transaction.open_table(RECORDS).map_err(database("open"))?;
         let found = table.get(FORMAT_KEY).map_err(database("read"))?.map(|v| v.value().to_vec());
         match found {
-            Some(text) => match parse(FORMAT_KEY, &text)? {
-                found if found > FORMAT => Err(CatalogError::Newer(Newer { found, known: FORMAT })),
-                _ => Ok(()),
-            },
+            Some(text) => {
+                Head { format: parse(FORMAT_KEY, &text)? }.check(FORMAT).map_err(CatalogError::Newer)
+            }
             None => {
                 let text = FORMAT.to_string();
                 table.insert(FORMAT_KEY, text.as_bytes()).map_err(database("write"))?;

@@ -18,7 +18,7 @@ use gantry_images::unpack::{Limits, UnpackError, Whiteouts, unpack};
 use gantry_linux::root::Root;
 use gantry_model::container::check_volume_name;
 use gantry_model::digest::Digest;
-use gantry_model::format::Newer;
+use gantry_model::format;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -189,10 +189,8 @@ fn read(mut backup: impl Read, folder: &Path, volume: &str) -> Result<Head> {
         parameter(format!("restore volume {volume}: the backup is damaged or incomplete: {}", whole(error)))
     };
     let head = read_head(&mut backup).map_err(|error| damaged(&error))?;
-    if head.format > FORMAT {
-        let newer = Newer { found: head.format, known: FORMAT };
-        return Err(parameter(format!("restore volume {volume}: {newer}")));
-    }
+    let known = format::Head { format: head.format }.check(FORMAT);
+    known.map_err(|newer| parameter(format!("restore volume {volume}: {newer}")))?;
     std::fs::create_dir_all(folder).map_err(io("create folder", folder))?;
     let decoder = zstd::Decoder::new(backup).map_err(io("begin to unpack into", folder))?;
     let mut tar = BufReader::with_capacity(PIECE, decoder);
