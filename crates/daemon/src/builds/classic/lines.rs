@@ -44,16 +44,17 @@ impl Lines {
             return;
         }
         let mut headings = self.headings.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Event::Output(output) = &event {
-            self.turn_to(output.step, &mut headings);
-        }
         match event {
             Event::Step(step) => self.step(&step, &mut headings),
-            // Docker shows standard error in red.
-            Event::Output(output) if output.is_error => {
-                self.say(format!("\u{1b}[91m{}\u{1b}[0m", String::from_utf8_lossy(&output.data)));
+            Event::Output(output) => {
+                self.turn_to(output.step, &mut headings);
+                if output.is_error {
+                    // Docker shows standard error in red.
+                    self.say(format!("\u{1b}[91m{}\u{1b}[0m", String::from_utf8_lossy(&output.data)));
+                } else {
+                    self.say(String::from_utf8_lossy(&output.data).into_owned());
+                }
             }
-            Event::Output(output) => self.say(String::from_utf8_lossy(&output.data).into_owned()),
             Event::Warning(warning) => self.say(format!("[Warning] {}\n", warning.short)),
             Event::Transfer(_) => {}
         }
