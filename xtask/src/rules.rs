@@ -13,7 +13,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-database", &[]),
     ("gantry-helper", &[]),
     ("gantry-panel", &[]),
-    ("gantry-rights", &[]),
+    ("gantry-rights", &["model"]),
     ("gantry-plugin", &["model", "linux"]),
     ("gantry-runtime", &["model", "linux"]),
     ("gantry-injector", &["model", "linux"]),

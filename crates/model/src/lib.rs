@@ -21,6 +21,7 @@ pub mod handover;
 pub mod id;
 pub mod job;
 pub mod json;
+pub mod list;
 pub mod load;
 pub mod names;
 pub mod network;

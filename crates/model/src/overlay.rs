@@ -6,6 +6,8 @@
 //! Unchanged parts of successive states are the same object in memory. So a copy costs little, and a
 //! comparison next to nothing.
 
+pub mod change;
+
 use crate::id::{NetworkId, NodeId, ServiceId};
 use crate::several;
 use crate::shared::Shared;

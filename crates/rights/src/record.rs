@@ -1,6 +1,7 @@
 //! Records: what the cluster's store holds about people and rights.
 
 use crate::Grant;
+use gantry_model::list::Listed;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -250,6 +251,14 @@ pub struct Entry {
     pub created_at: Timestamp,
     /// The record.
     pub record: Record,
+}
+
+impl Listed for Entry {
+    type Key = String;
+
+    fn key(&self) -> String {
+        self.key.clone()
+    }
 }
 
 /// Checks a name. It becomes a part of paths, of grants and of lines in logs.

@@ -2,18 +2,15 @@
 //! line. Pure.
 
 use gantry_model::front::FrontService;
-use gantry_model::id::{ConfigId, NetworkId, SecretId, ServiceId, TaskId};
+use gantry_model::list::ListChange;
 use gantry_model::network::Network;
-use gantry_model::overlay::{
-    IngressPort, IngressState, OverlayEndpoint, OverlayNetwork, OverlayState, ServiceVip, Transport,
-};
+use gantry_model::overlay::change::OverlayChange;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_model::task::Task;
 use gantry_planner::Assignment;
 use gantry_rights::record::Entry;
 use serde::{Deserialize, Serialize};
-use std::net::IpAddr;
 
 /// The difference between a node's assignment and a newer one.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -28,85 +25,6 @@ pub struct AssignmentChange {
     /// With the new index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rights: Option<(u64, ListChange<Shared<Entry>>)>,
-}
-
-/// An item of a list that is sorted by unique keys.
-trait Listed: Clone + PartialEq {
-    type Key: Ord + Clone + Serialize + serde::de::DeserializeOwned + std::fmt::Debug + PartialEq;
-
-    fn key(&self) -> Self::Key;
-
-    /// Whether the difference does not matter to the node.
-    fn is_as(&self, other: &Self) -> bool {
-        self == other
-    }
-
-    /// Whether both are certainly equal, without comparing their content.
-    fn is_same(&self, _: &Self) -> bool {
-        false
-    }
-}
-
-impl<T: Listed> Listed for Shared<T> {
-    type Key = T::Key;
-
-    fn key(&self) -> T::Key {
-        T::key(self)
-    }
-
-    fn is_as(&self, other: &Self) -> bool {
-        self.is_same(other) || T::is_as(self, other)
-    }
-
-    fn is_same(&self, other: &Self) -> bool {
-        Self::is_same(self, other)
-    }
-}
-
-/// The difference between two lists.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(bound(serialize = "T: Serialize", deserialize = "T: Deserialize<'de>"))]
-struct ListChange<T: Listed> {
-    /// New and changed items.
-    #[serde(default = "Vec::new", skip_serializing_if = "Vec::is_empty")]
-    put: Vec<T>,
-    #[serde(default = "Vec::new", skip_serializing_if = "Vec::is_empty")]
-    gone: Vec<T::Key>,
-}
-
-impl<T: Listed> Default for ListChange<T> {
-    fn default() -> Self {
-        Self { put: Vec::new(), gone: Vec::new() }
-    }
-}
-
-/// The difference between two states of the cluster's networks.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-enum OverlayChange {
-    /// Nothing.
-    #[default]
-    Same,
-    /// Everything is new.
-    Whole(Option<Box<OverlayState>>),
-    /// Some networks, or the mesh, have changed.
-    Parts { networks: ListChange<Shared<OverlayNetwork>>, members: Vec<MembersChange>, mesh: MeshChange },
-}
-
-/// The changes in a network with unchanged settings.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct MembersChange {
-    network: NetworkId,
-    endpoints: ListChange<Shared<OverlayEndpoint>>,
-    services: ListChange<Shared<ServiceVip>>,
-}
-
-/// The changes in the mesh.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-enum MeshChange {
-    /// Its nodes have changed.
-    Whole(Option<Shared<IngressState>>),
-    /// Its ports may have changed.
-    Ports(ListChange<IngressPort>),
 }
 
 impl AssignmentChange {
@@ -145,254 +63,16 @@ impl AssignmentChange {
     }
 }
 
-impl<T: Listed> ListChange<T> {
-    fn between(old: &[T], new: &[T]) -> Self {
-        let mut change = Self::default();
-        // Both lists are sorted, so one pass finds the differences.
-        let mut before = old.iter().peekable();
-        for item in new {
-            if before.next_if(|old| item.is_same(old)).is_some() {
-                continue;
-            }
-            let key = item.key();
-            while let Some(gone) = before.next_if(|old| old.key() < key) {
-                change.gone.push(gone.key());
-            }
-            if before.next_if(|old| old.key() == key).is_none_or(|old| !item.is_as(old)) {
-                change.put.push(item.clone());
-            }
-        }
-        change.gone.extend(before.map(Listed::key));
-        change
-    }
-
-    fn apply(self, list: &mut Vec<T>) {
-        let find = |list: &[T], key: &T::Key| list.binary_search_by(|item| item.key().cmp(key));
-        for key in &self.gone {
-            if let Ok(place) = find(list, key) {
-                list.remove(place);
-            }
-        }
-        for item in self.put {
-            match find(list, &item.key()) {
-                Ok(place) => list[place] = item,
-                Err(place) => list.insert(place, item),
-            }
-        }
-    }
-}
-
-impl OverlayChange {
-    fn between(old: Option<&OverlayState>, new: Option<&OverlayState>) -> Self {
-        if old == new {
-            return Self::Same;
-        }
-        let (Some(old), Some(new)) = (old, new) else { return Self::Whole(new.cloned().map(Box::new)) };
-        if (&old.node_id, old.node_address) != (&new.node_id, new.node_address) {
-            return Self::Whole(Some(Box::new(new.clone())));
-        }
-        let (mut networks, mut members) = (ListChange::default(), Vec::new());
-        for network in &new.networks {
-            let before = old.networks.iter().find(|old| old.id == network.id);
-            match before.filter(|old| has_same_settings(old, network)) {
-                None => networks.put.push(network.clone()),
-                Some(old) if old == network => {}
-                Some(old) => members.push(MembersChange {
-                    network: network.id.clone(),
-                    endpoints: ListChange::between(&old.endpoints, &network.endpoints),
-                    services: ListChange::between(&old.services, &network.services),
-                }),
-            }
-        }
-        let is_there = |id: &NetworkId| new.networks.iter().any(|network| network.id == *id);
-        networks.gone = old.networks.iter().map(|old| old.id.clone()).filter(|id| !is_there(id)).collect();
-        let mesh = MeshChange::between(old.ingress.as_ref(), new.ingress.as_ref());
-        Self::Parts { networks, members, mesh }
-    }
-
-    fn apply(self, overlay: &mut Option<OverlayState>) {
-        match (self, overlay) {
-            (Self::Same, _) => {}
-            (Self::Whole(new), overlay) => *overlay = new.map(|new| *new),
-            (Self::Parts { networks, members, mesh }, Some(state)) => {
-                networks.apply(&mut state.networks);
-                for change in members {
-                    if let Some(network) = state.networks.iter_mut().find(|n| n.id == change.network) {
-                        change.endpoints.apply(&mut network.endpoints);
-                        change.services.apply(&mut network.services);
-                    }
-                }
-                match (mesh, &mut state.ingress) {
-                    (MeshChange::Whole(new), ingress) => *ingress = new,
-                    (MeshChange::Ports(ports), Some(ingress)) => ports.apply(&mut ingress.ports),
-                    (MeshChange::Ports(_), None) => {}
-                }
-            }
-            (Self::Parts { .. }, None) => {}
-        }
-    }
-}
-
-impl MeshChange {
-    fn between(old: Option<&Shared<IngressState>>, new: Option<&Shared<IngressState>>) -> Self {
-        match (old, new) {
-            (Some(old), Some(new)) if (old.vni, &old.nodes) == (new.vni, &new.nodes) => {
-                Self::Ports(ListChange::between(&old.ports, &new.ports))
-            }
-            (None, None) => Self::Ports(ListChange::default()),
-            _ => Self::Whole(new.cloned()),
-        }
-    }
-}
-
-fn has_same_settings(a: &OverlayNetwork, b: &OverlayNetwork) -> bool {
-    // All fields are listed here, so that a new one cannot be forgotten.
-    let OverlayNetwork { id, name, vni, subnets, gateways, mtu, internal, endpoints: _, services: _ } = a;
-    (id, name, vni, subnets, gateways, mtu, internal)
-        == (&b.id, &b.name, &b.vni, &b.subnets, &b.gateways, &b.mtu, &b.internal)
-}
-
-impl Listed for Entry {
-    type Key = String;
-
-    fn key(&self) -> String {
-        self.key.clone()
-    }
-}
-
-impl Listed for Task {
-    type Key = TaskId;
-
-    fn key(&self) -> TaskId {
-        self.id.clone()
-    }
-
-    /// A node's report must not come back to it as a change.
-    fn is_as(&self, other: &Self) -> bool {
-        let Self {
-            id,
-            version: _,
-            created_at,
-            updated_at: _,
-            name,
-            labels,
-            spec,
-            spec_version,
-            service_id,
-            service_name,
-            service_labels,
-            slot,
-            node_id,
-            status: _,
-            desired_state,
-            networks_attachments,
-            host_ports,
-            start_after,
-            job_iteration,
-            running_at: _,
-            ended_at: _,
-            // These are there from the beginning, and stay.
-            assigned_generic_resources: _,
-            inherited_berth: _,
-            moved_from: _,
-            trace: _,
-            work: _,
-        } = self;
-        (id, created_at, name, spec_version, slot, desired_state, start_after, job_iteration)
-            == (
-                &other.id,
-                &other.created_at,
-                &other.name,
-                &other.spec_version,
-                &other.slot,
-                &other.desired_state,
-                &other.start_after,
-                &other.job_iteration,
-            )
-            && (labels, service_id, service_name, service_labels, node_id)
-                == (
-                    &other.labels,
-                    &other.service_id,
-                    &other.service_name,
-                    &other.service_labels,
-                    &other.node_id,
-                )
-            && (networks_attachments, host_ports) == (&other.networks_attachments, &other.host_ports)
-            && spec == &other.spec
-    }
-}
-
-impl Listed for Secret {
-    type Key = SecretId;
-
-    fn key(&self) -> SecretId {
-        self.id.clone()
-    }
-}
-
-impl Listed for Config {
-    type Key = ConfigId;
-
-    fn key(&self) -> ConfigId {
-        self.id.clone()
-    }
-}
-
-impl Listed for Network {
-    type Key = String;
-
-    fn key(&self) -> String {
-        self.id.clone()
-    }
-}
-
-impl Listed for FrontService {
-    type Key = ServiceId;
-
-    fn key(&self) -> ServiceId {
-        self.id.clone()
-    }
-}
-
-impl Listed for OverlayNetwork {
-    type Key = NetworkId;
-
-    fn key(&self) -> NetworkId {
-        self.id.clone()
-    }
-}
-
-impl Listed for OverlayEndpoint {
-    type Key = Option<IpAddr>;
-
-    fn key(&self) -> Option<IpAddr> {
-        self.addresses.first().copied()
-    }
-}
-
-impl Listed for ServiceVip {
-    type Key = String;
-
-    fn key(&self) -> String {
-        self.name.clone()
-    }
-}
-
-impl Listed for IngressPort {
-    type Key = (u16, Transport);
-
-    fn key(&self) -> (u16, Transport) {
-        (self.published, self.protocol)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_model::id::{NodeId, ServiceId};
-    use gantry_model::overlay::Subnet;
+    use gantry_model::id::{NetworkId, NodeId, ServiceId, TaskId};
+    use gantry_model::overlay::{
+        IngressPort, IngressState, OverlayEndpoint, OverlayNetwork, OverlayState, ServiceVip, Subnet,
+        Transport,
+    };
     use gantry_model::task::TaskState;
-    use std::net::Ipv4Addr;
+    use std::net::{IpAddr, Ipv4Addr};
 
     fn address(n: u32) -> IpAddr {
         Ipv4Addr::from(0x0a00_0000 + n).into()
