@@ -335,9 +335,15 @@ impl Socket {
     }
 
     fn receive(&mut self, act: &str, mut each: impl FnMut(u16, u32, &[u8])) -> Result<(), Error> {
-        self.buffer.resize(ANSWERS, 0);
+        // The buffer is not filled first, because most answers need a small part of it.
+        self.buffer.clear();
+        self.buffer.reserve(ANSWERS);
         let (read, whole) = loop {
-            match rustix::net::recv(&self.fd, self.buffer.as_mut_slice(), RecvFlags::TRUNC) {
+            match rustix::net::recv(
+                &self.fd,
+                rustix::buffer::spare_capacity(&mut self.buffer),
+                RecvFlags::TRUNC,
+            ) {
                 Err(Errno::INTR) => {}
                 other => break other.map_err(socket_error("recv"))?,
             }

@@ -175,7 +175,7 @@ pub struct Set {
 }
 
 /// Changes of one table that take effect together.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Transaction {
     family: Family,
     table: String,

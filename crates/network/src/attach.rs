@@ -214,7 +214,7 @@ impl Networks {
         {
             return Ok(());
         }
-        self.sync_overlay()?;
+        self.check_overlay()?;
         self.follow_table()
     }
 

@@ -18,7 +18,7 @@
 //! | [`doctor`] | what this node's kernel and settings lack |
 //! | [`dns`], [`resolver`] | names: the daemon's side, and the process that also answers without the daemon |
 //!
-//! There are two background threads: one watches the resolver, and one probes the paths to other nodes. Both
+//! There are three background threads: one watches the resolver, one the links of overlays, and one probes the paths to other nodes. All
 //! end with the last `Arc<Networks>`. No command is called. The only setting of the host that is changed is
 //! `net.ipv4.ip_forward`.
 

@@ -119,6 +119,7 @@ impl Networks {
         networks.begin_forwarding()?;
         networks.warn_of_dropping_chains();
         networks.dns.watch(Arc::downgrade(&networks));
+        crate::overlay::watch(Arc::downgrade(&networks));
         crate::probe::start(Arc::downgrade(&networks));
         Ok(networks)
     }
@@ -219,7 +220,7 @@ impl Networks {
                 tracing::error!(network = local.network.spec.name, cause, "the network can't be used");
             }
         }
-        if let Some(state) = self.store.overlay()? {
+        if let Some(state) = self.store.overlay.load()? {
             self.overlay.learn(Some(state));
         }
         if let Err(error) = self.apply_known(None, self.overlay.state().as_deref()) {

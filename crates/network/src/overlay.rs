@@ -35,8 +35,8 @@ use gantry_model::shared::Shared;
 use plan::{Desired, Observed, Peer, Step, TunnelLink};
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 use tables::SandboxTable;
 use vip::Services;
 
@@ -45,8 +45,8 @@ pub const OVERHEAD: u32 = 50;
 /// Link of the routing mesh.
 pub const MESH_LINK: &str = "gmesh";
 
-/// For this long, the links are assumed to be unchanged. Then they are checked again, because someone else
-/// may have changed them.
+/// A change assumes that the links are as they were left. But someone else may have changed them, so they are
+/// checked within this time after it.
 const BELIEF: Duration = Duration::from_secs(5);
 
 pub(crate) const BRIDGE_PREFIX: &str = "gov";
@@ -91,8 +91,8 @@ struct Known {
 #[derive(Debug)]
 struct Links {
     desired: Desired,
-    /// When all of them were last checked.
-    seen: Instant,
+    /// Whether all of them were checked since the last change.
+    is_checked: bool,
 }
 
 impl Overlay {
@@ -109,6 +109,10 @@ impl Overlay {
 
     fn lock(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn links(&self) -> MutexGuard<'_, Option<Links>> {
+        self.applying.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stores a new state, or that there is none.
@@ -216,6 +220,22 @@ impl Overlay {
     }
 }
 
+/// Starts the thread that checks the links after changes, so that no change waits for that. It ends with the last user of the
+/// network layer.
+pub(crate) fn watch(networks: Weak<Networks>) {
+    std::thread::spawn(move || {
+        while let Some(networks) = networks.upgrade() {
+            let is_due = networks.overlay.links().as_ref().is_none_or(|links| !links.is_checked);
+            if is_due && let Err(error) = networks.check_overlay() {
+                let cause = crate::chain(&error);
+                tracing::warn!(cause, "cluster networks are not whole; trying again");
+            }
+            drop(networks);
+            std::thread::sleep(BELIEF);
+        }
+    });
+}
+
 /// A worker's description of an overlay network. Only managers know the rest.
 fn described(network: &OverlayNetwork) -> Network {
     let config = |subnet: &Subnet| {
@@ -270,9 +290,7 @@ impl Networks {
         self.apply_known(old.as_deref(), Some(&state))?;
         // This comes last. If the node dies before, it gets the state again; and the other nodes wait for
         // this one.
-        if old.as_ref() != Some(&state) {
-            self.store.keep_overlay(&state)?;
-        }
+        self.store.overlay.keep(&state)?;
         *followed = Some(state);
         Ok(())
     }
@@ -280,7 +298,7 @@ impl Networks {
     /// Leaves the cluster: removes all its networks, names and ports from this node.
     pub fn leave_overlay(&self) -> Result<()> {
         let mut followed = self.overlay.following.lock().unwrap_or_else(PoisonError::into_inner);
-        self.store.forget_overlay()?;
+        self.store.overlay.forget()?;
         self.overlay.learn(None);
         self.apply_known(followed.take().as_deref(), None)
     }
@@ -358,32 +376,42 @@ impl Networks {
     /// Whether the links of an overlay network exist. Waits for a running change first: it may not know about
     /// the caller's container yet, and be about to delete the links.
     pub(crate) fn has_overlay_link(&self, bridge: &str) -> Result<bool> {
-        let _order = self.overlay.applying.lock().unwrap_or_else(PoisonError::into_inner);
+        let _order = self.overlay.links();
         Ok(self.host.link(bridge)?.is_some())
     }
 
-    /// Makes links, tunnel entries and routes match the state.
-    pub(crate) fn sync_overlay(&self) -> Result<()> {
-        let mut links = self.overlay.applying.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Makes links, tunnel entries and routes match the state. Writes only the differences if possible.
+    fn sync_overlay(&self) -> Result<()> {
+        self.sync_from(&mut self.overlay.links())
+    }
+
+    /// The same, but looks at what the kernel really has. The cost depends on the number of containers.
+    pub(crate) fn check_overlay(&self) -> Result<()> {
+        let mut links = self.overlay.links();
+        *links = None;
+        self.sync_from(&mut links)
+    }
+
+    fn sync_from(&self, links: &mut Option<Links>) -> Result<()> {
         let state = self.overlay.state();
         let local: BTreeSet<String> = {
             let inner = self.lock();
             let endpoints = inner.sandboxes.values().flat_map(|r| &r.endpoints);
             endpoints.map(|e| e.endpoint.network_id.clone()).collect()
         };
-        let believed = links.take().filter(|links| links.seen.elapsed() < BELIEF);
+        let believed = links.take();
         if believed.is_none() {
             // The uplink may have changed.
             self.overlay.lock().underlay_mtu = None;
         }
         let mtu = if state.is_some() { self.overlay.tunnel_mtu(&self.host)? } else { 0 };
         let desired = state.as_ref().map(|state| plan::desired(state, &local, mtu)).unwrap_or_default();
-        if let Some(Links { desired: old, seen }) = believed
+        if let Some(Links { desired: old, .. }) = believed
             && plan::differ_in_peers_only(&old, &desired)
         {
             match self.change_peers(&old, &desired) {
                 Ok(()) => {
-                    *links = Some(Links { desired, seen });
+                    *links = Some(Links { desired, is_checked: false });
                     return Ok(());
                 }
                 Err(error) => {
@@ -395,7 +423,7 @@ impl Networks {
             }
         }
         self.sync_links(&desired)?;
-        *links = Some(Links { desired, seen: Instant::now() });
+        *links = Some(Links { desired, is_checked: true });
         Ok(())
     }
 

@@ -1,12 +1,14 @@
 //! The files of the network layer: networks (which survive a restart of the machine) and sandboxes (which do
 //! not).
 
+mod overlay;
+
 use crate::error::{NetworkError, Result};
 use crate::resolver::protocol::IDENTITY;
 use crate::sandbox::{BoundPort, Endpoint, SandboxSpec};
 use gantry_model::format::{Newer, Unreadable};
 use gantry_model::network::Network;
-use gantry_model::overlay::OverlayState;
+pub(crate) use overlay::SavedOverlay;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -28,11 +30,6 @@ struct Versioned<T> {
 #[derive(Serialize, Deserialize)]
 struct NetworksFile {
     networks: Vec<Network>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct OverlayFile<S> {
-    state: S,
 }
 
 /// The record of a sandbox while its container runs.
@@ -76,12 +73,15 @@ pub struct PortRecord {
 pub struct Store {
     state_dir: PathBuf,
     run_dir: PathBuf,
+    /// The last state from the cluster.
+    pub(crate) overlay: SavedOverlay,
 }
 
 impl Store {
     /// Makes the folders.
     pub fn open(state_dir: &Path, run_dir: &Path) -> Result<Self> {
-        let store = Self { state_dir: state_dir.to_owned(), run_dir: run_dir.to_owned() };
+        let overlay = SavedOverlay::new(state_dir);
+        let store = Self { state_dir: state_dir.to_owned(), run_dir: run_dir.to_owned(), overlay };
         for dir in [state_dir, run_dir, &store.netns_dir(), &store.sandbox_dir()] {
             fs::create_dir_all(dir).map_err(file("create folder", dir))?;
         }
@@ -91,7 +91,7 @@ impl Store {
     /// Removes all files.
     pub fn remove(&self) -> Result<()> {
         remove(&self.state_dir.join("networks.json"))?;
-        remove(&self.state_dir.join("overlay.json"))?;
+        self.overlay.forget()?;
         for name in [IDENTITY.socket(), IDENTITY.log()] {
             remove(&self.run_dir.join(name))?;
         }
@@ -133,22 +133,6 @@ impl Store {
     /// Saves the networks durably.
     pub fn keep_networks(&self, networks: Vec<Network>) -> Result<()> {
         write(&self.state_dir.join("networks.json"), NetworksFile { networks }, Durability::Disk)
-    }
-
-    /// The last state from the cluster.
-    pub fn overlay(&self) -> Result<Option<OverlayState>> {
-        let read: Option<OverlayFile<OverlayState>> = read(&self.state_dir.join("overlay.json"))?;
-        Ok(read.map(|file| file.state))
-    }
-
-    /// Saves the cluster's state.
-    pub fn keep_overlay(&self, state: &OverlayState) -> Result<()> {
-        write(&self.state_dir.join("overlay.json"), OverlayFile { state }, Durability::Disk)
-    }
-
-    /// Deletes the cluster's state.
-    pub fn forget_overlay(&self) -> Result<()> {
-        remove(&self.state_dir.join("overlay.json"))
     }
 
     /// All sandboxes.

@@ -585,6 +585,35 @@ fn cluster_networks_survive_the_daemon() {
 }
 
 #[test]
+fn a_node_starts_again_with_the_last_of_its_changes() {
+    let (mut world, mut cluster, c) = three();
+    for backends in [vec![12], vec![12, 13], vec![13]] {
+        cluster.backends = backends;
+        cluster.apply(&world);
+    }
+    let _servers = [serve(&c[1].netns, 80, "c12"), serve(&c[2].netns, 80, "c13")];
+    let config = world.node(1).config();
+    drop(world.nodes[0].networks.take());
+    world.nodes[0].open_with(config);
+    for _ in 0..10 {
+        assert_eq!(within(&c[0], || ask_tcp((VIP, 80))).expect("answer"), "c13 10.9.1.11");
+    }
+}
+
+#[test]
+fn a_tunnel_that_somebody_deleted_is_made_again_after_the_next_change() {
+    let (world, mut cluster, c) = three();
+    let _server = serve(&c[1].netns, 80, "c12");
+    let mut socket = inside(&world.node(1).netns, Socket::route).expect("socket");
+    socket.delete_links(&["gvx4097".to_owned()]).expect("delete");
+    cluster.backends = vec![12];
+    cluster.apply(&world);
+    until("the tunnel carries packets", Duration::from_secs(30), || {
+        within(&c[0], || ask_tcp((ip(12), 80))).ok()
+    });
+}
+
+#[test]
 fn leaving_the_cluster_takes_all_of_it_away() {
     let (world, mut cluster, c) = three();
     cluster.backends = vec![12];

@@ -36,7 +36,11 @@ pub fn change(old: &OverlayNetwork, new: &OverlayNetwork) -> ZoneChange {
     // A service can be looked up by its name and by `tasks.` with its name. A change that affects one of them
     // affects both.
     let affected: BTreeSet<&str> = names.iter().map(|name| without_tasks(name)).collect();
-    let is_affected = |name: &str| affected.contains(without_tasks(name));
+    // Each name of the network is asked for, and its last letter rules out nearly all.
+    let ending = |name: &str| usize::from(name.as_bytes().last().map_or(0, u8::to_ascii_lowercase));
+    let mut endings = [false; 256];
+    affected.iter().for_each(|name| endings[ending(name)] = true);
+    let is_affected = |name: &str| endings[ending(name)] && affected.contains(without_tasks(&lower(name)));
     let has = |address: &IpAddr| addresses.contains(address);
     ZoneChange::between(&part(old, is_affected, has), &part(new, is_affected, has))
 }
@@ -55,7 +59,7 @@ fn differing<'l, T>(old: &'l [Shared<T>], new: &'l [Shared<T>]) -> impl Iterator
     gone.chain(new.iter().filter(move |item| !before.contains(&place(item))))
 }
 
-/// This is asked for each name of the network, and `trim_start_matches` would prepare a search each time.
+/// `trim_start_matches` would prepare a search each time.
 fn without_tasks(mut name: &str) -> &str {
     while let Some(rest) = name.strip_prefix(TASKS) {
         name = rest;
@@ -94,8 +98,8 @@ fn add_container(
     is_named: &impl Fn(&str) -> bool,
     has: &impl Fn(&IpAddr) -> bool,
 ) {
-    for name in endpoint.names.iter().map(|name| lower(name)).filter(|name| is_named(name)) {
-        zone.names.entry(name.into_owned()).or_default().extend(&endpoint.addresses);
+    for name in endpoint.names.iter().filter(|name| is_named(name)) {
+        zone.names.entry(name.to_ascii_lowercase()).or_default().extend(&endpoint.addresses);
     }
     if let Some(first) = endpoint.names.first() {
         let held = endpoint.addresses.iter().filter(|address| has(address));
@@ -111,7 +115,7 @@ fn add_service(
     has: &impl Fn(&IpAddr) -> bool,
 ) {
     let answer = if service.vips.is_empty() { &service.backends } else { &service.vips };
-    for name in names_of(service).filter(|name| is_named(&lower(name))) {
+    for name in names_of(service).filter(|name| is_named(name)) {
         for (called, answer) in [(name.to_owned(), answer), (format!("{TASKS}{name}"), &service.backends)] {
             // If a service and a container have the same name, the service wins.
             let addresses = zone.names.entry(called.to_ascii_lowercase()).or_default();

@@ -7,13 +7,13 @@
 //! uses the deleted data.
 
 use super::Overlay;
-use super::vip::{self, Before, Differences, VipRules};
+use super::vip::{self, Before, FAMILIES, Updates, VipRules};
 use crate::error::{NetworkError, Result, kernel};
 use crate::networks::Networks;
 use crate::store::SandboxRecord;
 use gantry_linux::netlink::Socket;
 use gantry_linux::netns::NetNs;
-use gantry_linux::nft::{self, Family};
+use gantry_linux::nft;
 use std::sync::Arc;
 
 /// The table of one sandbox.
@@ -52,10 +52,10 @@ impl Overlay {
         socket: &mut Socket,
         old: Option<&VipRules>,
         wanted: &VipRules,
-        differences: &mut Differences,
+        updates: &mut Updates,
     ) -> Result<()> {
-        let between = old.map(|old| (old, differences.between(old, wanted)));
-        for family in [Family::Ip, Family::Ip6] {
+        let update = old.map(|old| updates.between(&self.table, old, wanted));
+        for (number, family) in FAMILIES.into_iter().enumerate() {
             // The table may come from an earlier daemon.
             let is_there = match old {
                 Some(old) => old.has(family),
@@ -64,16 +64,14 @@ impl Overlay {
             if !is_there && !wanted.has(family) {
                 continue;
             }
-            let changed = between
-                .as_ref()
-                .map(|(old, between)| vip::change(&self.table, family, old, wanted, between).commit(socket));
+            let changed = update.map(|update| update.transactions[number].clone().commit(socket));
             if !matches!(changed, Some(Ok(()))) {
                 // Someone else may have deleted the table.
                 let anew = vip::table(&self.table, family, wanted, Before::Something);
                 anew.commit(socket).map_err(kernel("of a sandbox"))?;
             }
         }
-        let loses = between.is_none_or(|(_, between)| between.iter().any(|difference| difference.loses()));
+        let loses = update.is_none_or(|update| update.loses);
         if loses && socket.has_connections().map_err(kernel("of a sandbox"))? {
             socket.delete_connections(|e| wanted.is_stale(e)).map_err(kernel("of a sandbox"))?;
         }
@@ -95,9 +93,9 @@ impl Networks {
 
     /// The same for several sandboxes. Continues after a failure, and returns the last one.
     pub(super) fn update_sandboxes(&self, ids: &[String]) -> Result<()> {
-        let (mut differences, mut failure) = (Differences::default(), None);
+        let (mut updates, mut failure) = (Updates::default(), None);
         for id in ids.iter().filter(|id| self.is_outdated(id)) {
-            failure = self.update_one(id, &mut differences).err().or(failure);
+            failure = self.update_one(id, &mut updates).err().or(failure);
         }
         failure.map_or(Ok(()), Err)
     }
@@ -114,7 +112,7 @@ impl Networks {
 
     /// Skips sandboxes that are being created, because their creator writes the table, and those that are
     /// being removed.
-    fn update_one(&self, id: &str, differences: &mut Differences) -> Result<()> {
+    fn update_one(&self, id: &str, updates: &mut Updates) -> Result<()> {
         self.locks.hold(id, || {
             let wanted = {
                 let inner = self.lock();
@@ -122,7 +120,7 @@ impl Networks {
                 record.map(|record| self.overlay.rules_of(record))
             };
             let Some(wanted) = wanted else { return Ok(()) };
-            match self.write_sandbox(id, wanted, differences) {
+            match self.write_sandbox(id, wanted, updates) {
                 Err(_) if !self.lock().sandboxes.contains_key(id) => Ok(()),
                 other => other,
             }
@@ -130,7 +128,7 @@ impl Networks {
     }
 
     /// The caller holds the sandbox's lock.
-    fn write_sandbox(&self, id: &str, wanted: VipRules, differences: &mut Differences) -> Result<()> {
+    fn write_sandbox(&self, id: &str, wanted: VipRules, updates: &mut Updates) -> Result<()> {
         let table = self.overlay.lock().tables.remove(id);
         let (old, mut socket) = match table {
             table if agrees(table.as_ref(), &wanted) => {
@@ -143,7 +141,7 @@ impl Networks {
                 (None, netns.run(Socket::netfilter)?.map_err(kernel("of a sandbox"))?)
             }
         };
-        self.overlay.write_table(&mut socket, old.as_ref(), &wanted, differences)?;
+        self.overlay.write_table(&mut socket, old.as_ref(), &wanted, updates)?;
         socket.rest();
         let table = (!wanted.is_empty()).then_some(SandboxTable { says: wanted, socket });
         self.overlay.lock().tables.extend(table.map(|table| (id.to_owned(), table)));

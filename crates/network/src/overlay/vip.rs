@@ -14,6 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+/// The families, each of which has a table.
+pub const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 /// Maps virtual address and slot to a backend.
@@ -158,7 +160,7 @@ impl VipRules {
 
 /// The services that differ between two states of a network.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Difference {
+struct Difference {
     gone: Vec<(IpAddr, Backends)>,
     come: Vec<(IpAddr, Backends)>,
 }
@@ -175,7 +177,7 @@ impl Difference {
     }
 
     /// Whether a backend or a service was removed, so that connections may lead nowhere.
-    pub fn loses(&self) -> bool {
+    fn loses(&self) -> bool {
         self.gone.iter().any(|(vip, was)| match self.come.iter().find(|(other, _)| other == vip) {
             None => true,
             Some((_, now)) => {
@@ -186,28 +188,46 @@ impl Difference {
     }
 }
 
-/// A cache of differences. The sandboxes of a network usually change from the same state to the same new one.
+/// What turns a sandbox's table with one content into one with another.
+#[derive(Debug)]
+pub struct Update {
+    old: VipRules,
+    new: VipRules,
+    /// A transaction for each of [`FAMILIES`].
+    pub transactions: [Transaction; 2],
+    /// Whether connections may lead nowhere afterwards.
+    pub loses: bool,
+}
+
+/// The updates of the tables with one name. Most sandboxes of a network need the same one, so each is worked out once.
 #[derive(Debug, Default)]
-pub struct Differences(Vec<(Arc<Services>, Arc<Services>, Arc<Difference>)>);
+pub struct Updates(Vec<Update>);
 
-impl Differences {
-    /// The differences between the present and the desired content of a sandbox's table.
-    pub fn between(&mut self, old: &VipRules, new: &VipRules) -> Vec<Arc<Difference>> {
-        let networks: BTreeSet<&String> = old.0.keys().chain(new.0.keys()).collect();
-        let none = Arc::new(Services::default());
-        let of = |rules: &VipRules, id: &String| Arc::clone(rules.0.get(id).unwrap_or(&none));
-        networks.into_iter().map(|id| self.one(of(old, id), of(new, id))).collect()
+impl Updates {
+    /// The update from the present to the desired content of a table.
+    pub fn between(&mut self, name: &str, old: &VipRules, new: &VipRules) -> &Update {
+        let known = self.0.iter().position(|update| update.old.is_same(old) && update.new.is_same(new));
+        let place = known.unwrap_or_else(|| {
+            self.0.push(Update::new(name, old, new));
+            self.0.len() - 1
+        });
+        &self.0[place]
     }
+}
 
-    fn one(&mut self, old: Arc<Services>, new: Arc<Services>) -> Arc<Difference> {
-        let known =
-            |(a, b, _): &&(Arc<Services>, Arc<Services>, _)| Arc::ptr_eq(a, &old) && Arc::ptr_eq(b, &new);
-        if let Some((_, _, difference)) = self.0.iter().find(known) {
-            return Arc::clone(difference);
+impl Update {
+    fn new(name: &str, old: &VipRules, new: &VipRules) -> Self {
+        let networks: BTreeSet<&String> = old.0.keys().chain(new.0.keys()).collect();
+        let none = Arc::default();
+        let sides = networks.into_iter().map(|id| [old, new].map(|rules| rules.0.get(id).unwrap_or(&none)));
+        let changed = sides.filter(|[old, new]| !Arc::ptr_eq(old, new));
+        let differences: Vec<Difference> = changed.map(|[old, new]| Difference::between(old, new)).collect();
+        Self {
+            old: old.clone(),
+            new: new.clone(),
+            transactions: FAMILIES.map(|family| change(name, family, old, new, &differences)),
+            loses: differences.iter().any(Difference::loses),
         }
-        let difference = Arc::new(Difference::between(&old, &new));
-        self.0.push((old, new, Arc::clone(&difference)));
-        difference
     }
 }
 
@@ -254,12 +274,12 @@ pub fn table(name: &str, family: Family, rules: &VipRules, before: Before) -> Tr
 }
 
 /// A transaction that turns a table with the content `old` into one with `new`.
-pub fn change(
+fn change(
     name: &str,
     family: Family,
     old: &VipRules,
     new: &VipRules,
-    differences: &[Arc<Difference>],
+    differences: &[Difference],
 ) -> Transaction {
     if !old.has(family) {
         return table(name, family, new, Before::Nothing);
@@ -358,8 +378,7 @@ mod tests {
         };
         let written = |count| {
             let (old, new) = (rules(many(count)), rules(many(count + 1)));
-            let mut differences = Differences::default();
-            change("t", Family::Ip, &old, &new, &differences.between(&old, &new)).size()
+            Update::new("t", &old, &new).transactions[0].size()
         };
         assert_eq!(written(1000), written(10));
         assert!(written(1000) < 400, "{}", written(1000));

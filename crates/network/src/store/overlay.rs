@@ -1,0 +1,228 @@
+//! The cluster's last state on this node's disk, from which the node starts again without a manager.
+//!
+//! `overlay.json` holds a whole state, and `overlay.log` a line for each change of members since then. So one more service costs the same
+//! however many there are. When the log is as long as the whole state, that is written again and names a new log.
+//!
+//! Nobody waits until a line is on the disk. Lines are lost only with the machine, and then no container is left that could notice
+//! an older state before the agent brings the last one.
+
+use super::{Durability, file, read, remove, write};
+use crate::error::Result;
+use crate::networks::random_id;
+use gantry_model::list::ListChange;
+use gantry_model::overlay::OverlayState;
+use gantry_model::overlay::change::OverlayChange;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// A log that is shorter than this never causes a new whole file.
+const SHORT: u64 = 64 << 10;
+
+#[derive(Serialize, Deserialize)]
+struct Whole<S> {
+    state: S,
+    /// The first line of the log that belongs to it. Releases without a log leave it out.
+    #[serde(default)]
+    log: String,
+}
+
+/// The two files.
+#[derive(Debug)]
+pub(crate) struct SavedOverlay {
+    whole: PathBuf,
+    log: PathBuf,
+    /// What they say, if that is known.
+    written: Mutex<Option<Written>>,
+}
+
+#[derive(Debug)]
+struct Written {
+    state: OverlayState,
+    /// `None` if another process has written the log, whose last line may be torn.
+    log: Option<Log>,
+}
+
+#[derive(Debug)]
+struct Log {
+    file: File,
+    /// How many more bytes it may get.
+    room: u64,
+}
+
+impl SavedOverlay {
+    pub fn new(folder: &Path) -> Self {
+        Self {
+            whole: folder.join("overlay.json"),
+            log: folder.join("overlay.log"),
+            written: Mutex::default(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Written>> {
+        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The last state that was kept.
+    pub fn load(&self) -> Result<Option<OverlayState>> {
+        let Some(Whole { state, log }) = read(&self.whole)? else { return Ok(None) };
+        let bytes = match fs::read(&self.log) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            other => other.map_err(file("read", &self.log))?,
+        };
+        let (mut state, mut lines) = (Some(state), bytes.split(|byte| *byte == b'\n'));
+        if !log.is_empty() && lines.next() == Some(log.as_bytes()) {
+            let changes = lines.map_while(|line| serde_json::from_slice::<OverlayChange>(line).ok());
+            changes.for_each(|change| change.apply(&mut state));
+        }
+        *self.lock() = state.clone().map(|state| Written { state, log: None });
+        Ok(state)
+    }
+
+    /// Saves a state. If it is the saved one, this works on a full disk, too.
+    pub fn keep(&self, state: &OverlayState) -> Result<()> {
+        let mut written = self.lock();
+        if written.as_ref().is_some_and(|written| written.state == *state) {
+            return Ok(());
+        }
+        // After a failure the content of the files is unknown, so the whole state is written.
+        let appended = written.take().and_then(|old| old.log?.append(old.state, state));
+        let log = appended.map_or_else(|| self.begin(state), Ok)?;
+        *written = Some(Written { state: state.clone(), log: Some(log) });
+        Ok(())
+    }
+
+    fn begin(&self, state: &OverlayState) -> Result<Log> {
+        let name = random_id()?;
+        write(&self.whole, Whole { state, log: name.clone() }, Durability::Disk)?;
+        let room = fs::metadata(&self.whole).map_err(file("look at", &self.whole))?.len().max(SHORT);
+        let log = File::create(&self.log).and_then(|mut log| writeln!(log, "{name}").map(|()| log));
+        Ok(Log { file: log.map_err(file("write", &self.log))?, room })
+    }
+
+    /// Deletes the files.
+    pub fn forget(&self) -> Result<()> {
+        *self.lock() = None;
+        remove(&self.whole).and_then(|()| remove(&self.log))
+    }
+}
+
+impl Log {
+    /// Adds the line that leads from one state to the next. `None` if the log can't take it.
+    fn append(mut self, old: OverlayState, new: &OverlayState) -> Option<Self> {
+        let change = OverlayChange::between(Some(&old), Some(new));
+        // A release without the log reads only the whole state. It would delete the bridge of a network that is missing there.
+        if !matches!(&change, OverlayChange::Parts { networks, .. } if *networks == ListChange::default()) {
+            return None;
+        }
+        let mut line = serde_json::to_vec(&change).ok()?;
+        line.push(b'\n');
+        self.room = self.room.checked_sub(line.len() as u64)?;
+        // A change fits only sorted lists, and nothing else in this crate needs that order.
+        let mut result = Some(old);
+        change.apply(&mut result);
+        (result.as_ref() == Some(new) && self.file.write_all(&line).is_ok()).then_some(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gantry_model::id::{NetworkId, NodeId};
+    use gantry_model::overlay::{OverlayEndpoint, OverlayNetwork};
+    use std::net::{IpAddr, Ipv4Addr};
+
+    fn state(members: impl Iterator<Item = u32>) -> OverlayState {
+        let address = |n: u32| IpAddr::from(Ipv4Addr::from(0x0a00_0000 + n));
+        let endpoint = |n| {
+            OverlayEndpoint { addresses: vec![address(n)], node_address: address(0), names: vec![] }.into()
+        };
+        let network = OverlayNetwork {
+            id: NetworkId::parse("net").unwrap(),
+            name: "net".into(),
+            vni: 1,
+            subnets: vec![],
+            gateways: vec![],
+            mtu: None,
+            internal: false,
+            endpoints: members.map(endpoint).collect(),
+            services: vec![],
+        };
+        let node_id = NodeId::parse("node").unwrap();
+        OverlayState { node_id, node_address: address(0), networks: vec![network.into()], ingress: None }
+    }
+
+    fn files() -> (tempfile::TempDir, SavedOverlay) {
+        let folder = tempfile::tempdir().unwrap();
+        let saved = SavedOverlay::new(folder.path());
+        (folder, saved)
+    }
+
+    fn loaded(folder: &tempfile::TempDir) -> OverlayState {
+        SavedOverlay::new(folder.path()).load().unwrap().unwrap()
+    }
+
+    #[test]
+    fn one_member_more_among_a_thousand_is_one_short_line() {
+        let (folder, saved) = files();
+        saved.keep(&state(1..1000)).unwrap();
+        let whole = fs::read(&saved.whole).unwrap();
+        saved.keep(&state(1..1001)).unwrap();
+        assert_eq!(fs::read(&saved.whole).unwrap(), whole);
+        assert!(fs::read(&saved.log).unwrap().len() < 400);
+        assert_eq!(loaded(&folder), state(1..1001));
+    }
+
+    #[test]
+    fn a_torn_line_does_not_count_and_hides_no_later_one() {
+        let (folder, saved) = files();
+        (2..5).for_each(|end| saved.keep(&state(1..end)).unwrap());
+        let log = fs::read(&saved.log).unwrap();
+        fs::write(&saved.log, &log[..log.len() - 5]).unwrap();
+        let next = SavedOverlay::new(folder.path());
+        assert_eq!(next.load().unwrap(), Some(state(1..3)));
+        next.keep(&state(1..9)).unwrap();
+        assert_eq!(loaded(&folder), state(1..9));
+    }
+
+    #[test]
+    fn the_log_of_an_earlier_whole_state_does_not_count() {
+        let (folder, saved) = files();
+        (2..4).for_each(|end| saved.keep(&state(1..end)).unwrap());
+        let log = fs::read(&saved.log).unwrap();
+        SavedOverlay::new(folder.path()).keep(&state(7..8)).unwrap();
+        fs::write(&saved.log, log).unwrap();
+        assert_eq!(loaded(&folder), state(7..8), "the writer died between the two files");
+        write(&saved.whole, serde_json::json!({"state": state(8..9)}), Durability::Process).unwrap();
+        assert_eq!(loaded(&folder), state(8..9), "an older release wrote it");
+    }
+
+    #[test]
+    fn the_whole_state_has_all_networks() {
+        let (_folder, saved) = files();
+        saved.keep(&OverlayState { networks: vec![], ..state(1..2) }).unwrap();
+        saved.keep(&state(1..2)).unwrap();
+        assert_eq!(read::<Whole<OverlayState>>(&saved.whole).unwrap().unwrap().state, state(1..2));
+    }
+
+    #[test]
+    fn the_log_does_not_grow_for_ever() {
+        let (folder, saved) = files();
+        for first in (0..5000).step_by(100) {
+            saved.keep(&state(first..first + 100)).unwrap();
+            assert!(fs::metadata(&saved.log).unwrap().len() < SHORT + 100);
+            assert_eq!(loaded(&folder), state(first..first + 100));
+        }
+    }
+
+    #[test]
+    fn lists_in_any_order_are_read_as_they_were() {
+        let (folder, saved) = files();
+        for members in [[1, 2, 3], [3, 1, 2], [2, 9, 1]] {
+            saved.keep(&state(members.into_iter())).unwrap();
+            assert_eq!(loaded(&folder), state(members.into_iter()));
+        }
+    }
+}
