@@ -4,7 +4,7 @@
 //! without the lock, and undone in reverse if a step fails. A removal never deletes a link, because the
 //! kernel needs 20 ms for each. Instead the namespace is removed in the background, together with its links.
 
-use crate::dns::{Inherited, SandboxSockets};
+use crate::dns::{Inherited, Reach, SandboxSockets};
 use crate::drivers::Wiring;
 use crate::endpoint::{Planned, PortChange, by_precedence, check_published, dns_names, give_back, release};
 use crate::error::{NetworkError, Result, kernel};
@@ -172,7 +172,7 @@ impl Networks {
                 inner.sandboxes.get(id).cloned()
             };
             if let Some(record) = record {
-                self.dns.add(&record, sockets);
+                self.dns.add(&record, self.reach(&record), sockets);
             }
         });
     }
@@ -201,7 +201,7 @@ impl Networks {
             } else {
                 None
             };
-            self.dns.add(&record, sockets);
+            self.dns.add(&record, self.reach(&record), sockets);
             Ok(())
         })
     }
@@ -291,6 +291,16 @@ impl Networks {
     pub(crate) fn needs_resolver(&self, record: &SandboxRecord) -> bool {
         self.dns.enabled()
             && record.endpoints.iter().any(|e| !matches!(e.endpoint.network_name.as_str(), "bridge" | "none"))
+    }
+
+    fn reach(&self, record: &SandboxRecord) -> Reach {
+        let inner = self.lock();
+        let leads_out = |e: &EndpointRecord| match inner.networks.get(&e.endpoint.network_id) {
+            Some(local) => !local.network.spec.internal,
+            // An overlay network gives a gateway unless it is internal.
+            None => e.endpoint.addresses.iter().any(|address| address.gateway.is_some()),
+        };
+        if record.endpoints.iter().any(leads_out) { Reach::Outside } else { Reach::Internal }
     }
 
     /// One sandbox.

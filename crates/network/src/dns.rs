@@ -115,6 +115,15 @@ impl SandboxSockets {
     }
 }
 
+/// How far a sandbox's networks lead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// All of them are internal.
+    Internal,
+    /// One of them leads outside.
+    Outside,
+}
+
 /// Cluster networks by id, whose names the resolver gets.
 type ClusterNetworks = BTreeMap<String, Shared<OverlayNetwork>>;
 
@@ -267,7 +276,7 @@ impl Dns {
     }
 
     /// Registers a sandbox, or updates its data.
-    pub(crate) fn add(&self, record: &SandboxRecord, sockets: Option<SandboxSockets>) {
+    pub(crate) fn add(&self, record: &SandboxRecord, reach: Reach, sockets: Option<SandboxSockets>) {
         if !self.enabled() {
             return;
         }
@@ -279,7 +288,7 @@ impl Dns {
                 .filter(|e| is_named(&e.endpoint.network_name))
                 .map(presence)
                 .collect(),
-            servers: self.servers(record),
+            servers: self.servers(record, reach),
         };
         if sockets.is_none() && names.networks.is_empty() && !self.serves(&names.id) {
             return;
@@ -298,12 +307,17 @@ impl Dns {
         }
     }
 
-    fn servers(&self, record: &SandboxRecord) -> Vec<IpAddr> {
-        if record.spec.dns.servers.is_empty() {
-            self.node_conf().servers
-        } else {
-            record.spec.dns.servers.clone()
+    /// The servers for the names that the resolver does not know. It asks them from the node. So an internal sandbox gets only
+    /// those on its own bridges: otherwise its questions would be a way out (as in Docker's CVE-2024-29018).
+    fn servers(&self, record: &SandboxRecord, reach: Reach) -> Vec<IpAddr> {
+        let own = &record.spec.dns.servers;
+        let mut servers = if own.is_empty() { self.node_conf().servers } else { own.clone() };
+        if reach == Reach::Internal {
+            let bridged =
+                || record.endpoints.iter().filter(|e| !e.link.is_empty()).flat_map(|e| &e.endpoint.addresses);
+            servers.retain(|server| bridged().any(|address| address.ip.contains(*server)));
         }
+        servers
     }
 
     /// Unregisters a sandbox. Otherwise the resolver's sockets would keep its namespace alive.

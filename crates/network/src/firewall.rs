@@ -461,6 +461,12 @@ fn nat(t: &mut Transaction, rules: &NodeRules) {
         refuse(Rule::new(), MESH_PORTS);
         t.rule("prerouting", &Rule::new().input(&mesh.link).with(goto("mesh-in")));
     }
+    // The node's own connections were translated on their way out. So this packet is from a neighbour, and the kernel
+    // would refuse its address only after the translation.
+    t.rule(
+        "prerouting",
+        &Rule::new().daddr_in(Ipv4Addr::new(127, 0, 0, 0), 8).with(Expr::Verdict(Verdict::Return)),
+    );
     for chain in ["prerouting", "output"] {
         t.rule(chain, &Rule::new().to_this_host().jump("published"));
     }

@@ -9,7 +9,7 @@ use gantry_model::network::{ConfigFrom, IpamConfig, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Transport};
 use gantry_network::options::SOURCE_IPV4;
 use gantry_network::{Attachment, ErrorKind, PortSpec};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
 use world::*;
 
@@ -210,6 +210,64 @@ fn the_loopback_of_the_node_is_not_reached_through_our_links() {
 }
 
 #[test]
+fn a_port_at_a_loopback_address_is_for_the_node_alone() {
+    let world = World::open(1);
+    let (node, own) = (world.node(1), Ipv4Addr::new(127, 0, 0, 2));
+    let mut wanted = spec(1, "a", "bridge");
+    wanted.publish = vec![PortSpec { host_ip: Some(own.into()), ..port(8080, 80, Transport::Tcp) }];
+    let a = node.networks().create_sandbox(wanted).expect("create");
+    let _server = serve(&a.netns, 80, "a");
+    inside(&node.netns, || ask_tcp((own, 8080))).expect("the node itself gets an answer");
+    let of_neighbour = inside(&world.client, || {
+        gantry_linux::sysctl::write("net/ipv4/conf/all/route_localnet", "1").expect("sysctl");
+        let direct = gantry_linux::netlink::route::Route::on_link(own.into(), 32, 0);
+        let route = gantry_linux::netlink::route::Route { gateway: Some(node.address.into()), ..direct };
+        Socket::route().expect("socket").request(route.add()).expect("route");
+        ask_tcp((own, 8080))
+    });
+    assert!(of_neighbour.is_err(), "{of_neighbour:?}");
+}
+
+/// A DNS server that answers one question, with 1.2.3.4.
+fn answer_once(socket: UdpSocket) -> std::thread::JoinHandle<()> {
+    std::thread::spawn(move || {
+        let mut buffer = [0; 2048];
+        let (len, from) = socket.recv_from(&mut buffer).expect("a question");
+        let mut answer = buffer[..len].to_vec();
+        answer[2] |= 0x80;
+        answer[7] = 1;
+        answer.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4, 1, 2, 3, 4]);
+        socket.send_to(&answer, from).expect("send");
+    })
+}
+
+#[test]
+fn no_question_leaves_an_internal_network() {
+    let world = World::open(1);
+    let node = world.node(1);
+    node.networks().create(NetworkSpec { internal: true, ..network("inner", "") }).expect("create");
+    let server = node.container(1, "server", "inner");
+    let mut wanted = spec(2, "closed", "inner");
+    wanted.dns.servers = vec![CLIENT.into(), address(&server).into()];
+    let closed = node.networks().create_sandbox(wanted).expect("create");
+    let listen = || answer_once(UdpSocket::bind("0.0.0.0:53").expect("bind"));
+    let look = || within(&closed, || resolve((Ipv4Addr::new(127, 0, 0, 11), 53), "example.org", 1));
+    let (answered, failed) = (Some((0, vec![vec![1, 2, 3, 4]])), Some((2, vec![])));
+    let outside = inside(&world.client, listen);
+    assert_eq!(look(), failed);
+    let within_network = within(&server, listen);
+    assert_eq!(look(), answered, "a server in the network is asked");
+    within_network.join().expect("asked");
+    let way_out = Attachment { network: "bridge".into(), ..Attachment::default() };
+    node.networks().connect(&closed.id, &way_out).expect("connect");
+    assert_eq!(look(), answered, "with a way out, all are asked");
+    outside.join().expect("asked");
+    node.networks().disconnect(&closed.id, "bridge").expect("disconnect");
+    let _outside = inside(&world.client, listen);
+    assert_eq!(look(), failed);
+}
+
+#[test]
 fn names_are_answered_inside_and_others_forwarded() {
     let world = World::open(1);
     let node = world.node(1);
@@ -246,21 +304,12 @@ fn names_are_answered_inside_and_others_forwarded() {
     });
     assert_eq!(tcp, (0, vec![address(&db).octets().to_vec()]));
 
-    let upstream = inside(&world.client, || std::net::UdpSocket::bind("0.0.0.0:53").expect("bind"));
-    let answering = std::thread::spawn(move || {
-        let mut buffer = [0; 2048];
-        let (len, from) = upstream.recv_from(&mut buffer).expect("a question");
-        let mut answer = buffer[..len].to_vec();
-        answer[2] |= 0x80;
-        answer[7] = 1;
-        answer.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4, 1, 2, 3, 4]);
-        upstream.send_to(&answer, from).expect("send");
-    });
+    let answering = answer_once(inside(&world.client, || UdpSocket::bind("0.0.0.0:53").expect("bind")));
     assert_eq!(look("example.org", 1), (0, vec![vec![1, 2, 3, 4]]));
     answering.join().expect("asked");
 
     // The sandbox itself may take port 53.
-    within(&web, || std::net::UdpSocket::bind("0.0.0.0:53").map(drop)).expect("port 53 is free inside");
+    within(&web, || UdpSocket::bind("0.0.0.0:53").map(drop)).expect("port 53 is free inside");
     node.networks().remove_sandbox(&db.id).expect("remove");
     // Now the query goes to the upstream server, which is gone.
     assert_eq!(look("db", 1).0, 2, "the name is not ours any more");
