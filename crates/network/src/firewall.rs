@@ -11,7 +11,7 @@
 //! | `raw` | prerouting, raw | keeps packets from our links away from 127.0.0.0/8 (the links have `route_localnet`) |
 //! | `mesh-mark` | prerouting, mangle | allows only nodes to use mesh addresses; remembers the entry node of a connection; marks its replies |
 //! | `prerouting`, `output` | dstnat | published ports |
-//! | `input` | filter | refuses mesh ports without a task |
+//! | `input` | filter | refuses mesh ports without a task; keeps containers away from the tunnels' port |
 //! | `mesh-unmark` | forward, mangle | removes the mark, which would otherwise affect the route of the outer VXLAN packet |
 //! | `mesh-refuse` | output, route | sends refusals back through the entry node, to which the client sent its request |
 //! | `mesh-leave` | postrouting, mangle | removes the mark of these refusals |
@@ -72,6 +72,7 @@ const WAKE_AT: [&str; 2] = ["wake-at", "wake-at6"];
 /// Upper half of the marks of mesh connections. The lower half is the index of the entry node.
 pub const MESH_MARK: u32 = 0x6779_0000;
 const TCP: u8 = 6;
+const UDP: u8 = 17;
 const MESH_MARK_MASK: u32 = 0xffff_0000;
 
 /// The data from which the table is made.
@@ -85,6 +86,8 @@ pub struct NodeRules {
     pub mesh: Option<MeshRules>,
     /// Whether the kernel filters bridged IPv6 packets.
     pub bridge_filter: bool,
+    /// The UDP port of VXLAN, if the node is in a cluster with tunnels.
+    pub tunnel_port: Option<u16>,
 }
 
 /// The name of the set for an address's family.
@@ -245,6 +248,7 @@ pub fn follow(name: &str, old: &NodeRules, new: &NodeRules) -> Option<Transactio
     let mut t = Transaction::new(Family::Inet, name);
     let (was, is) = match (&old.mesh, &new.mesh) {
         _ if (&old.bridges, old.bridge_filter) != (&new.bridges, new.bridge_filter) => return None,
+        _ if old.tunnel_port != new.tunnel_port => return None,
         (None, None) => return Some(t),
         (Some(was), Some(is)) => (was, is),
         _ => return None,
@@ -530,7 +534,6 @@ fn forward(t: &mut Transaction, rules: &NodeRules) {
     t.rule("forward", &Rule::new().ct_state(state::ESTABLISHED | state::RELATED).accept());
     if let Some(mesh) = &rules.mesh {
         t.rule("forward", &Rule::new().input(&mesh.link).ct_status(STATUS_DNAT).accept());
-        t.rule("forward", &Rule::new().output(&mesh.link).ct_status(STATUS_DNAT).accept());
     }
     for bridge in &rules.bridges {
         let link = bridge.link.as_str();
@@ -546,8 +549,16 @@ fn forward(t: &mut Transaction, rules: &NodeRules) {
                 .rule("forward", &Rule::new().output(link).drop());
         }
     }
+    if let Some(mesh) = &rules.mesh {
+        t.rule("forward", &Rule::new().output(&mesh.link).ct_status(STATUS_DNAT).accept());
+    }
     t.rule("forward", &Rule::new().output_in(LINKS).ct_status(STATUS_DNAT).accept());
     t.rule("forward", &Rule::new().output_in(LINKS).drop());
+    // A node puts whatever arrives there into any of its overlay networks. Masqueraded, it would even seem to come from a node.
+    if let Some(port) = rules.tunnel_port {
+        let of_container = Rule::new().input_in(LINKS).protocol(UDP).dport(port).drop();
+        t.rule("forward", &of_container).rule("input", &of_container);
+    }
 }
 
 fn postrouting(t: &mut Transaction, rules: &NodeRules) {

@@ -403,7 +403,12 @@ impl Networks {
         bridges.extend(self.overlay.bridge_rules());
         let ports = inner.sandboxes.values().flat_map(port_rules).collect();
         let bridge_filter = self.host.filters_bridged_ipv6();
-        NodeRules { bridges, ports, mesh: self.overlay.mesh_rules(), bridge_filter }
+        let has_tunnels = self
+            .overlay
+            .state()
+            .is_some_and(|state| !state.node_address.is_loopback() && !state.node_address.is_unspecified());
+        let tunnel_port = has_tunnels.then_some(self.config.vxlan_port);
+        NodeRules { bridges, ports, mesh: self.overlay.mesh_rules(), bridge_filter, tunnel_port }
     }
 }
 

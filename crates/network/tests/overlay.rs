@@ -5,6 +5,7 @@ mod world;
 use gantry_linux::netlink::Socket;
 use gantry_linux::netns::NetNs;
 use gantry_model::id::{NetworkId, NodeId, ServiceId};
+use gantry_model::network::NetworkSpec;
 use gantry_model::overlay::*;
 use gantry_network::{Attachment, Sandbox, SandboxSpec};
 use std::collections::{BTreeMap, BTreeSet};
@@ -381,6 +382,47 @@ fn mesh_answers(settings: &[(&str, &str)]) {
     }
     let local = world.node(1).container(90, "local", "bridge");
     assert!(within(&local, || ask_tcp((node_address(1), 8080))).is_ok(), "a container of a bridge network");
+}
+
+#[test]
+fn no_container_sends_to_the_port_of_the_tunnels() {
+    let (world, _cluster, c) = three();
+    let _outside = [serve_in(&world.client, 4789, "tunnel"), serve_in(&world.client, 4790, "other")];
+    nft(&world, 1, "add table inet seen; add chain inet seen late { type filter hook input priority 10; }");
+    for port in [4789, 4790] {
+        nft(&world, 1, &format!("add rule inet seen late ip daddr {} udp dport {port} counter", ip(1)));
+    }
+    within(&c[0], || {
+        assert!(ask_udp((CLIENT, 4790)).is_ok());
+        assert!(ask_udp((CLIENT, 4789)).is_err(), "it would have the node's address as its source");
+        let socket = UdpSocket::bind("0.0.0.0:0").expect("bind");
+        for port in [4789, 4790] {
+            socket.send_to(b"hello", (ip(1), port)).expect("send");
+        }
+    });
+    let rules = until("the second datagram has arrived", Duration::from_secs(10), || {
+        Some(ruleset(&world.node(1).netns)).filter(|rules| rules.contains("4790 counter packets 1"))
+    });
+    assert!(rules.contains("4789 counter packets 0"), "{rules}");
+}
+
+#[test]
+fn the_mesh_is_no_way_out_of_an_internal_network() {
+    let (world, mut cluster, c) = three();
+    cluster.backends = vec![12];
+    cluster.publish(&[Transport::Tcp]);
+    cluster.apply(&world);
+    let _server = serve(&c[1].netns, 80, "c12");
+    let node = world.node(1);
+    for (n, name, internal) in [(90, "open", false), (91, "closed", true)] {
+        node.networks()
+            .create(NetworkSpec { name: name.into(), internal, ..NetworkSpec::default() })
+            .expect("create");
+        let sandbox = node.container(n, name, name);
+        let [a, b, c, _] = address(&sandbox).octets();
+        let answer = within(&sandbox, || ask_tcp((Ipv4Addr::new(a, b, c, 1), 8080)));
+        assert_eq!(answer.is_err(), internal, "{name}: {answer:?}");
+    }
 }
 
 #[test]
