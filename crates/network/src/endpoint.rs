@@ -125,7 +125,17 @@ impl Networks {
         let network = &local.network;
         let mut endpoint = base(&network.id, &network.spec.name, options::prefix(&network.spec)?)?;
         let wiring = local.driven.wiring(!container.publish.is_empty())?;
-        let taken = take_addresses(inner, &local, wanted, &mut endpoint);
+        let own = container.sysctls.iter().map(|(name, value)| (name.clone(), value));
+        let of_endpoint =
+            wanted.sysctls.iter().map(|(name, value)| (options::sysctl_of(name, &endpoint.interface), value));
+        // Others would find the address by the container's name, and get no answer. It stays if it was asked for, also by a port.
+        let lacks_ipv6 = options::turns_ipv6_off(of_endpoint.chain(own), &endpoint.interface)
+            && !wanted
+                .addresses
+                .iter()
+                .chain(container.publish.iter().flat_map(|port| &port.host_ip))
+                .any(IpAddr::is_ipv6);
+        let taken = take_addresses(inner, &local, wanted, lacks_ipv6.then_some(IpFamily::V6), &mut endpoint);
         let mac = taken.and_then(|()| mac(wanted, endpoint.ips().next(), &wiring));
         match mac {
             Ok(mac) => endpoint.mac = mac,
@@ -285,15 +295,17 @@ pub(crate) fn dns_names(container: &SandboxSpec, wanted: &Attachment) -> Vec<Str
     names
 }
 
-/// Takes one address in each family of the network. After an error, the addresses taken so far are in the
+/// Takes one address in each family of the network. `without` is left out, unless it is the only one. After an error, the addresses taken so far are in the
 /// endpoint.
 fn take_addresses(
     inner: &mut Inner,
     local: &Local,
     wanted: &Attachment,
+    without: Option<IpFamily>,
     endpoint: &mut Endpoint,
 ) -> Result<()> {
     let (network, layouts) = (&local.network.spec.name, local.driven.layouts());
+    let without = without.filter(|family| layouts.iter().any(|layout| layout.subnet.family() != *family));
     // A subnet of a family that the network does not have is no error, and neither is an address in it.
     let configured: Vec<Subnet> =
         local.network.spec.ipam.config.iter().filter_map(|c| Subnet::parse(&c.subnet).ok()).collect();
@@ -312,6 +324,9 @@ fn take_addresses(
         let family = layout.subnet.family();
         let exhausted = || NetworkError::AddressesExhausted { family, network: network.clone() };
         let pool = pools.as_mut().and_then(Iterator::next).ok_or_else(exhausted)?;
+        if without == Some(family) {
+            continue;
+        }
         let ip = take_address(pool, wanted, network)?.ok_or_else(exhausted)?;
         let gateway = layout.gateway.filter(|_| !local.driven.is_internal());
         endpoint.addresses.push(EndpointAddress { ip: Subnet::new(ip, layout.subnet.prefix()), gateway });

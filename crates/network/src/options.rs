@@ -154,6 +154,14 @@ pub fn sysctl_of(name: &str, interface: &str) -> String {
     name.replace(PLACEHOLDER, interface)
 }
 
+/// Whether a container's settings turn IPv6 off on an interface. Those for that interface count more than the one for all.
+pub fn turns_ipv6_off<'a>(sysctls: impl Iterator<Item = (String, &'a String)>, interface: &str) -> bool {
+    let sysctls: BTreeMap<String, &String> =
+        sysctls.map(|(name, value)| (name.replace('/', "."), value)).collect();
+    let of = |interface: &str| sysctls.get(&format!("net.ipv6.conf.{interface}.disable_ipv6"));
+    of(interface).or_else(|| of("all")).is_some_and(|value| value.trim() != "0")
+}
+
 /// Whether a setting belongs to one interface, which must exist before the setting can be written.
 pub fn is_of_interface(sysctl: &str) -> bool {
     let separator = if sysctl.contains('/') { '/' } else { '.' };

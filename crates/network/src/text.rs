@@ -92,9 +92,10 @@ pub fn own_resolv_conf(node: &ResolvConf, settings: &DnsSettings) -> String {
 
 /// A container's hosts file.
 pub fn hosts(spec: &SandboxSpec, addresses: &[IpAddr], host_gateways: &[IpAddr]) -> String {
-    let mut text = String::from(
-        "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\nfe00::\tip6-localnet\nff00::\tip6-mcastprefix\nff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n",
-    );
+    let mut text = String::from("127.0.0.1\tlocalhost\n");
+    if !crate::options::turns_ipv6_off(spec.sysctls.iter().map(|(name, value)| (name.clone(), value)), "lo") {
+        text += "::1\tlocalhost ip6-localhost ip6-loopback\nfe00::\tip6-localnet\nff00::\tip6-mcastprefix\nff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n";
+    }
     let hostname =
         if spec.hostname.is_empty() { spec.id.get(..12).unwrap_or(&spec.id) } else { &spec.hostname };
     let whole = match spec.domainname.as_str() {

@@ -95,6 +95,22 @@ fn only_interfaces_in_networks_with_ipv6_have_it() {
 }
 
 #[test]
+fn a_container_that_turns_ipv6_off_has_no_address_and_no_name_there() {
+    let world = World::open(1);
+    let node = world.node(1);
+    node.networks().create(both("both")).expect("create");
+    let other = node.container(1, "other", "both");
+    for (n, interface) in [(2, "all"), (3, "eth0")] {
+        let mut wanted = spec(n, interface, "both");
+        wanted.sysctls.insert(format!("net.ipv6.conf.{interface}.disable_ipv6"), "1".into());
+        let sandbox = node.networks().create_sandbox(wanted).expect("sandbox");
+        assert_eq!(Vec::from_iter(sandbox.endpoints[0].ips()), [IpAddr::from(address(&sandbox))]);
+        assert_eq!(sandbox.hosts.contains("::1"), interface != "all", "{}", sandbox.hosts);
+        assert_eq!(within(&other, || resolve(RESOLVER, interface, 28)), Some((0, vec![])), "AAAA");
+    }
+}
+
+#[test]
 fn a_network_of_ipv6_alone_has_no_address_of_ipv4() {
     let world = World::open(1);
     let node = world.node(1);
