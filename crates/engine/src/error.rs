@@ -71,6 +71,25 @@ pub enum Error {
         /// Container in the request.
         container: String,
     },
+    /// The part of a volume or an image that a mount names cannot be opened.
+    #[error("cannot access path {subpath} in {base}")]
+    Subpath {
+        /// The volume or the image, with that word.
+        base: String,
+        /// The part.
+        subpath: String,
+        /// The cause.
+        #[source]
+        source: gantry_linux::root::RootError,
+    },
+    /// A link leads from that part out of the volume or the image.
+    #[error("path concatenation escapes the base directory, base: {base}, subpath: {subpath}")]
+    SubpathEscapes {
+        /// The volume or the image, with that word.
+        base: String,
+        /// The part.
+        subpath: String,
+    },
     /// Several containers match the id prefix.
     #[error("multiple IDs found with provided prefix: {0}")]
     Ambiguous(String),
@@ -239,7 +258,12 @@ impl Error {
                 ErrorKind::InvalidParameter
             }
             Self::Plugin(_) | Self::Package(_) | Self::Enable { .. } => ErrorKind::System,
-            Self::Ambiguous(_) | Self::Parameter(_) => ErrorKind::InvalidParameter,
+            Self::Subpath { source, .. } if source.kind() == std::io::ErrorKind::NotFound => {
+                ErrorKind::InvalidParameter
+            }
+            Self::Ambiguous(_) | Self::Parameter(_) | Self::SubpathEscapes { .. } => {
+                ErrorKind::InvalidParameter
+            }
             Self::NameInUse { .. }
             | Self::NotRunning(_)
             | Self::Paused(..)
@@ -270,6 +294,7 @@ impl Error {
             | Self::Images(_)
             | Self::Io { .. }
             | Self::Root(_)
+            | Self::Subpath { .. }
             | Self::Records { .. }
             | Self::NewerRecord { .. }
             | Self::Document { .. }

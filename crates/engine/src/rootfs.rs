@@ -20,6 +20,8 @@ use std::path::{Path, PathBuf};
 
 /// The longest passwd or group file that is read.
 const LONGEST: u64 = 8 << 20;
+/// The file system type of overlayfs in statfs(2).
+const OVERLAY: rustix::fs::FsWord = 0x794c_7630;
 
 /// Whether the files will be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +72,27 @@ pub(crate) fn mount(rootfs: &Rootfs, access: Access) -> Result<Root> {
         }
     };
     root_of(&mount.map_err(mount_error)?)
+}
+
+/// A container's own files, without its volumes and other mounts.
+pub(crate) fn own_files(container: &Container) -> Result<Root> {
+    match mount_in_use(container)? {
+        Some(mount) => root_of(&mount),
+        None => {
+            let layers = container.record().rootfs.clone();
+            mount(&layers, Access::Read)
+        }
+    }
+}
+
+/// A copy of the overlay on which a container runs. What a second overlay shows is undefined while the container writes
+/// (Documentation/filesystems/overlayfs.rst). `None` also if the owners are shifted there, or if the container has changed its root.
+fn mount_in_use(container: &Container) -> Result<Option<Detached>> {
+    let Some(Place { namespace: Some(namespace), shift: None, .. }) = running_root(container)? else {
+        return Ok(None);
+    };
+    let is_overlay = |mount: &Detached| rustix::fs::fstatfs(mount).is_ok_and(|found| found.f_type == OVERLAY);
+    Ok(Detached::bind_root_of(namespace.as_fd()).ok().filter(is_overlay))
 }
 
 pub(crate) fn root_of(mount: &Detached) -> Result<Root> {
@@ -126,6 +149,7 @@ pub(crate) fn place<V: Send + Sync + 'static>(
             // Containers write a volume's content, so a link in it must not lead out of it.
             Source::Volume { name, subpath, .. } => {
                 let (root, visit) = volume(name)?;
+                open_subpath(&root, subpath, format!("volume {name}"))?;
                 let place = volume_place(&root, Path::new(subpath), rest, mount.rw)?;
                 Ok(Place { _visit: Some(Box::new(visit)), ..place })
             }
@@ -147,6 +171,14 @@ fn host_place(source: &Path, rest: PathBuf, writable: bool) -> Result<Place> {
     let parent = source.parent().unwrap_or(Path::new("/"));
     let name = source.file_name().unwrap_or_default();
     Ok(Place::new(Root::open(parent)?, name, writable))
+}
+
+/// Opens the part of a volume or an image that a mount names. `base` says which, for errors.
+pub(crate) fn open_subpath(root: &Root, subpath: &str, base: String) -> Result<OwnedFd> {
+    root.open_beneath(subpath).map_err(|source| match source.kind() {
+        std::io::ErrorKind::CrossesDevices => Error::SubpathEscapes { base, subpath: subpath.to_owned() },
+        _ => Error::Subpath { base, subpath: subpath.to_owned(), source },
+    })
 }
 
 /// A path beneath a folder of a volume, which may be a single file.

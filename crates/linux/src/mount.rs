@@ -14,6 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::namespace::{self, Namespaces};
 pub use overlay::{OverlayOptions, opaque_mark};
 pub use point::MountPoint;
 use rustix::mount::{
@@ -300,6 +301,22 @@ impl Detached {
         Ok(Detached { fd })
     }
 
+    /// A bind mount of the root of another mount namespace, without the mounts below it. The kernel copies a mount only for
+    /// those who are in its namespace, so a thread goes there.
+    pub fn bind_root_of(namespace: BorrowedFd<'_>) -> Result<Detached, MountError> {
+        let failed = |source| MountError::Root { act: "enter a mount namespace", source };
+        let inside = || {
+            unshare_file_system()
+                .and_then(|()| namespace::join(namespace, Namespaces::MOUNT))
+                .map_err(failed)?;
+            Detached::bind(Path::new("/"), Depth::This)
+        };
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().spawn_scoped(scope, inside).map_err(failed)?;
+            thread.join().unwrap_or_else(|_| Err(failed(io::Error::other("the thread inside panicked"))))
+        })
+    }
+
     /// Changes attributes.
     pub fn set(&self, depth: Depth, attributes: Attributes) -> Result<(), MountError> {
         if attributes.is_empty() {
@@ -321,6 +338,12 @@ impl Detached {
         move_mount(&self.fd, "", place, "", flags).map_err(|error| MountError::Attach(error.into()))?;
         Ok(self.fd)
     }
+}
+
+/// Gives this thread a root and a working folder of its own. They are at first the same as the shared ones.
+fn unshare_file_system() -> io::Result<()> {
+    // SAFETY: unsharing the file system attributes changes neither memory nor descriptors.
+    if unsafe { libc::unshare(libc::CLONE_FS) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 fn clone_flags(depth: Depth) -> OpenTreeFlags {

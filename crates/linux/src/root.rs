@@ -143,9 +143,20 @@ impl Root {
     }
 
     fn resolve(&self, act: &'static str, path: &Path, flags: OFlags, mode: Mode) -> Result<OwnedFd> {
+        self.resolve_by(ResolveFlags::IN_ROOT, act, path, flags, mode)
+    }
+
+    fn resolve_by(
+        &self,
+        rule: ResolveFlags,
+        act: &'static str,
+        path: &Path,
+        flags: OFlags,
+        mode: Mode,
+    ) -> Result<OwnedFd> {
         let mut tries = 0;
         loop {
-            match open_in_root(self.fd.as_fd(), path, flags, mode) {
+            match open_in_root(self.fd.as_fd(), path, flags, mode, rule) {
                 // A rename somewhere in the system interfered with the resolution of `..`. The manual says to
                 // try again.
                 Err(Errno::AGAIN) if tries < RACE_RETRIES => tries += 1,
@@ -207,6 +218,12 @@ impl Root {
     pub fn open_path(&self, path: impl AsRef<Path>, links: Links) -> Result<OwnedFd> {
         let flags = if links == Links::Keep { OFlags::PATH | OFlags::NOFOLLOW } else { OFlags::PATH };
         self.resolve("open", path.as_ref(), flags, Mode::empty())
+    }
+
+    /// The same in a directory that was never the root for those who wrote its links. A path or a link that is absolute or
+    /// leads above it fails with [`io::ErrorKind::CrossesDevices`] (`RESOLVE_BENEATH`).
+    pub fn open_beneath(&self, path: impl AsRef<Path>) -> Result<OwnedFd> {
+        self.resolve_by(ResolveFlags::BENEATH, "open", path.as_ref(), OFlags::PATH, Mode::empty())
     }
 
     /// Creates a file that must not exist yet, open for reading and writing.
@@ -429,9 +446,15 @@ fn strip_root(path: &Path) -> PathBuf {
 }
 
 /// Opens a path within `root` with one call of openat2(2). The empty path is the root itself.
-fn open_in_root(root: BorrowedFd<'_>, path: &Path, flags: OFlags, mode: Mode) -> rustix::io::Result<OwnedFd> {
+fn open_in_root(
+    root: BorrowedFd<'_>,
+    path: &Path,
+    flags: OFlags,
+    mode: Mode,
+    rule: ResolveFlags,
+) -> rustix::io::Result<OwnedFd> {
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-    let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
+    let resolve = rule | ResolveFlags::NO_MAGICLINKS;
     // Unlike openat, openat2 refuses a mode if nothing is created.
     let mode = if flags.intersects(OFlags::CREATE | OFlags::TMPFILE) { mode } else { Mode::empty() };
     rustix::fs::openat2(root, path, flags | OFlags::CLOEXEC, mode, resolve)

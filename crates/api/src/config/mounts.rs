@@ -203,13 +203,7 @@ fn volume(spec: &Mount) -> Result<MountSource, Invalid> {
     if !spec.source.is_empty() {
         check_volume_name(&spec.source).map_err(|error| invalid(error.to_string()))?;
     }
-    let sub = Path::new(&options.subpath);
-    if sub.is_absolute() || sub.components().any(|part| part == Component::ParentDir) {
-        return Err(invalid(format!(
-            "subpath must be a relative path within the volume: '{}'",
-            options.subpath
-        )));
-    }
+    check_subpath(&options.subpath)?;
     let driver = options.driver_config.unwrap_or_default();
     Ok(MountSource::Volume {
         anonymous: spec.source.is_empty(),
@@ -220,6 +214,15 @@ fn volume(spec: &Mount) -> Result<MountSource, Invalid> {
         no_copy: options.no_copy,
         subpath: options.subpath,
     })
+}
+
+/// Docker has this sentence for images, too.
+fn check_subpath(subpath: &str) -> Result<(), Invalid> {
+    let path = Path::new(subpath);
+    if path.is_absolute() || path.components().any(|part| part == Component::ParentDir) {
+        return Err(invalid(format!("subpath must be a relative path within the volume: '{subpath}'")));
+    }
+    Ok(())
 }
 
 fn tmpfs_defaults() -> Vec<String> {
@@ -283,10 +286,7 @@ fn image(spec: &Mount) -> Result<MountSource, Invalid> {
         return Err(invalid("field Source must not be empty"));
     }
     let subpath = spec.image_options.clone().unwrap_or_default().subpath;
-    let sub = Path::new(&subpath);
-    if sub.is_absolute() || sub.components().any(|part| part == Component::ParentDir) {
-        return Err(invalid(format!("subpath '{subpath}' must be relative and stay in the image")));
-    }
+    check_subpath(&subpath)?;
     Ok(MountSource::Image { name: spec.source.clone(), id: String::new(), subpath })
 }
 

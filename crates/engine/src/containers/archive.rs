@@ -133,8 +133,8 @@ impl Containers {
     /// The whole file system of a container as a tar stream, without volumes.
     pub async fn export(&self, reference: &str) -> Result<ArchiveReader> {
         let container = self.directory.find(reference)?;
-        let layers = container.record().rootfs.clone();
-        let root = blocking("mounting layers", move || rootfs::mount(&layers, Access::Read)).await?;
+        let subject = Arc::clone(&container);
+        let root = blocking("mounting layers", move || rootfs::own_files(&subject)).await?;
         self.directory.event(&container, "export", &[]);
         packed(move |out| pack::pack(&root, out, Whiteouts::Literal).map_err(std::io::Error::other))
     }

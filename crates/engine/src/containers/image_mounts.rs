@@ -80,7 +80,10 @@ impl Containers {
         if subpath.is_empty() {
             return Ok((path, None));
         }
-        let fd = Root::open(&path)?.open_path(subpath, Links::Follow)?;
+        let root = Root::open(&path)?;
+        // Unlike a volume, an image is the root for its own links.
+        let within = root.open_path(subpath, Links::Follow);
+        let fd = within.or_else(|_| crate::rootfs::open_subpath(&root, subpath, format!("image {id}")))?;
         let named = format!("/proc/{}/fd/{}", std::process::id(), fd.as_raw_fd());
         Ok((named.into(), Some(fd)))
     }

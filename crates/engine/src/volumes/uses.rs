@@ -7,7 +7,7 @@ use crate::error::{ErrorKind, Result, parameter};
 use crate::events::Event;
 use crate::record::{Table, VolumeRecord};
 use crate::request::VolumeRequest;
-use gantry_linux::root::{Links, Root};
+use gantry_linux::root::Root;
 use gantry_model::container::{ContainerMount, MountSource as Source};
 use jiff::Timestamp;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -123,7 +123,7 @@ impl Volumes {
         if subpath.is_empty() && place.inside.as_os_str().is_empty() {
             return Ok((place.root, None));
         }
-        let fd = place.open()?.open_path(subpath, Links::Follow)?;
+        let fd = crate::rootfs::open_subpath(&place.open()?, subpath, format!("volume {name}"))?;
         let named = format!("/proc/{}/fd/{}", std::process::id(), fd.as_raw_fd());
         Ok((named.into(), Some(fd)))
     }

@@ -143,8 +143,10 @@ fn a_folder_of_a_volume_is_never_the_hosts() {
         let outside = node.path().join("outside");
         std::fs::create_dir(&outside).unwrap();
         let whole = with(|h| h.binds = vec!["vol:/v".into()]);
-        let script =
-            format!("mkdir -p /v/real && echo in > /v/real/file && ln -s {} /v/link", outside.display());
+        let script = format!(
+            "mkdir -p /v/real && echo in > /v/real/file && ln -s {} /v/link && ln -s / /v/top",
+            outside.display()
+        );
         assert_eq!(node.output(sh(&script), whole).await.0, 0);
         let part = |subpath: &str| {
             let volume_options = Some(gantry_model::container::VolumeOptions {
@@ -166,6 +168,15 @@ fn a_folder_of_a_volume_is_never_the_hosts() {
         let reason = refused(node.engine.containers.start(&id).await).1;
         assert!(reason.contains("link"), "{reason}");
         assert!(node.engine.containers.archive_stat(&id, "/p/").await.is_err(), "nor by a copy");
+        for (subpath, why) in [
+            ("top", "escapes the base directory, base: volume vol"),
+            ("none", "cannot access path none in volume vol"),
+        ] {
+            let id = node.create(subpath, sh("true"), part(subpath)).await;
+            let reason = refused(node.engine.containers.start(&id).await).1;
+            assert!(reason.contains(why), "{reason}");
+            assert!(node.engine.containers.archive_stat(&id, "/p/").await.is_err(), "nor by a copy");
+        }
         node
     });
 }
@@ -396,6 +407,10 @@ fn files_are_copied_in_and_out_running_and_stopped() {
         );
         let whole = tar_of(node.engine.containers.export(&id).await.unwrap()).await;
         assert!(whole.iter().any(|(name, _)| name == "bin/busybox"));
+        assert!(
+            !whole.iter().any(|(name, _)| name == "dev/null" || name == "proc/self"),
+            "mounts are left out"
+        );
         assert!(whole.iter().any(|(name, text)| name == "tmp/dir/file" && text == "running"));
         let size = node.engine.containers.size(&id).await.unwrap();
         assert!(size.rw > 0 && size.root_fs > size.rw, "{size:?}");

@@ -171,11 +171,7 @@ fn open(path: &Path) -> Result<OwnedFd, MountError> {
 
 /// Makes /proc/self/fd the working folder of this thread only. Returns the previous one.
 fn enter_descriptors() -> io::Result<OwnedFd> {
-    // SAFETY: unsharing the file system attributes changes neither memory nor descriptors. From now on this
-    // thread has its own working folder, which is initially the same as the shared one.
-    if unsafe { libc::unshare(libc::CLONE_FS) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
+    super::unshare_file_system()?;
     let back = rustix::fs::open(".", OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     rustix::process::chdir("/proc/self/fd")?;
     Ok(back)
