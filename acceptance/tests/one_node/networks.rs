@@ -129,7 +129,9 @@ fn links_on_the_default_bridge_are_hosts_and_variables(nodes: &Nodes) {
     docker.ok("rename old-db new-db");
     assert!(docker.ok("exec old-app cat /etc/hosts").contains("new-db"));
     assert!(docker.ok("ps --no-trunc --format {{.Names}}").contains(",old-app/the-db"));
+    assert_eq!(docker.inspect("old-app/the-db")["Name"], "/new-db");
     docker.ok("rm --link old-app/the-db");
+    assert!(docker.fails("container inspect old-app/the-db").err.contains("No such container"));
     assert!(!docker.ok("exec old-app cat /etc/hosts").contains("the-db"));
     docker.ok("stop -t 0 new-db");
     let refused = docker.fails(&format!("run --rm --link new-db:db {IMAGE} true"));

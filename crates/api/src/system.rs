@@ -194,6 +194,9 @@ pub struct InfoResponse {
     /// Default address pools.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub default_address_pools: Vec<AddressPool>,
+    /// Since API 1.49.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub firewall_backend: Option<FirewallInfo>,
     /// `CDI` folders.
     #[serde(rename = "CDISpecDirs", deserialize_with = "nullable")]
     pub cdi_spec_dirs: Vec<String>,
@@ -273,6 +276,17 @@ pub struct Commit {
     /// Commit or version.
     #[serde(rename = "ID")]
     pub id: String,
+    /// The same again, before API 1.49.
+    #[serde(rename = "Expected", skip_serializing_if = "Option::is_none")]
+    pub expected: Option<String>,
+}
+
+/// The firewall that the daemon writes its rules into.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct FirewallInfo {
+    /// Its name.
+    pub driver: String,
 }
 
 /// Where new networks get their subnets.

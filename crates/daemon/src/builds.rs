@@ -98,6 +98,7 @@ impl Node {
                 self.images.unite(&others, names)?
             }
         };
+        self.engine.publish(Event::local("image", "create", id.to_string()).with("name", id.to_string()));
         for name in names {
             self.engine.publish(Event::local("image", "tag", id.to_string()).with("name", name.familiar()));
         }

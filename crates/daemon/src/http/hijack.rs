@@ -114,11 +114,13 @@ impl Hijack {
     {
         let Self::Upgrade(upgrade, wanted) = self else {
             return Err(ApiError::bad_request(format!(
-                "this endpoint needs the header `Upgrade: {protocol}`"
+                "no upgrade was asked for: this endpoint needs the header `Upgrade: {protocol}`"
             )));
         };
         if !wanted.as_bytes().eq_ignore_ascii_case(protocol.as_bytes()) {
-            return Err(ApiError::bad_request(format!("this endpoint speaks {protocol} only")));
+            return Err(ApiError::bad_request(format!(
+                "this upgrade is not supported: the endpoint speaks {protocol} only"
+            )));
         }
         tokio::spawn(async move {
             match upgrade.await {

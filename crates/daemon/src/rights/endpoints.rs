@@ -39,6 +39,7 @@ const TABLE: &[(&str, Need)] = &[
         "GET /containers/{id}/json /containers/{id}/top /containers/{id}/stats /containers/{id}/changes",
         On(Read, Subject::Container),
     ),
+    ("GET /containers/{id}/{alias}/json", Nothing),
     ("POST /containers/{id}/wait", On(Read, Subject::Container)),
     // With input, the guard demands `exec`.
     ("* /containers/{id}/logs /containers/{id}/attach", On(Logs, Subject::Container)),

@@ -13,6 +13,7 @@ use crate::daemon::{Daemon, Shared};
 use crate::http::{ApiError, Call, Heard, Reply, stream};
 use crate::rights::{Actor, Pinned, admission};
 use axum::Router;
+use axum::extract::Path;
 use axum::routing::{delete, get, post, put};
 use gantry_api::config::{EndpointSettings, Invalid, RestartPolicy};
 use gantry_api::container::{ContainersPruned, CreateBody, CreateResponse, WarningsResponse};
@@ -36,6 +37,7 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/containers/{id}", delete(lifecycle::remove))
         .route("/containers/{id}/{alias}", delete(lifecycle::remove_link))
         .route("/containers/{id}/json", get(inspect))
+        .route("/containers/{id}/{alias}/json", get(inspect_link))
         .route("/containers/{id}/update", post(update))
         .route("/containers/{id}/rename", post(rename))
         .route("/containers/{id}/start", post(lifecycle::start))
@@ -97,11 +99,34 @@ async fn inspect(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let container = daemon.engine.containers.get(&id)?;
     let mut answer = view::inspect(&container);
     mesh::add_to_inspection(&daemon, &container, &mut answer);
+    if !call.since(45) {
+        view::add_old_aliases(&mut answer);
+    }
     if call.query.flag("size") {
         let size = daemon.engine.containers.size(container.id.as_str()).await?;
         (answer.size_rw, answer.size_root_fs) = (Some(size.rw), Some(size.root_fs));
     }
     stream::json(&answer)
+}
+
+/// `docker inspect CONTAINER/ALIAS`: a link is one more name of the container to which it leads. It exists for those who see
+/// both. A refusal would stop the client, which also asks here before it looks for an image such as `team/app`.
+async fn inspect_link(
+    daemon: Shared,
+    actor: Actor,
+    Path((parent, alias)): Path<(String, String)>,
+    call: Call,
+) -> Reply {
+    let containers = &daemon.engine.containers;
+    let seen = |reference: &str| {
+        let found = containers.get(reference).ok();
+        found
+            .filter(|it| actor.sees(Kind::Container, &it.name, &it.spec.program.labels))
+            .map(|it| it.id.to_string())
+    };
+    let linked = seen(&parent).and_then(|parent| seen(&containers.linked_as(&parent, &alias)?));
+    let linked = linked.ok_or_else(|| ApiError::not_found(format!("No such container: {parent}/{alias}")))?;
+    inspect(daemon, Pinned(linked), call).await
 }
 
 async fn create(
@@ -113,7 +138,7 @@ async fn create(
     if body.config == Default::default() {
         return Err(ApiError::bad_request("config cannot be empty in order to create a container"));
     }
-    for_older_clients(&call, &mut body)?;
+    for_older_clients(&daemon, &call, &mut body)?;
     choose_network(&mut body);
     let mut warnings = ignored;
     if !body.host_config.cgroup.is_empty() {
@@ -154,12 +179,15 @@ fn choose_network(body: &mut CreateBody) {
 }
 
 /// Gives fields the meaning that they had in older versions of the API.
-fn for_older_clients(call: &Call, body: &mut CreateBody) -> Result<(), ApiError> {
+fn for_older_clients(daemon: &Daemon, call: &Call, body: &mut CreateBody) -> Result<(), ApiError> {
     if !call.since(44) && body.networking_config.endpoints_config.len() > 1 {
         return Err(ApiError::bad_request("Container cannot be created with multiple network endpoints"));
     }
     if !call.since(40) && body.host_config.ipc_mode.is_empty() {
         "shareable".clone_into(&mut body.host_config.ipc_mode);
+    }
+    if !call.since(41) && body.host_config.cgroupns_mode.is_empty() && daemon.host.cgroup_version == 1 {
+        "host".clone_into(&mut body.host_config.cgroupns_mode);
     }
     Ok(())
 }

@@ -176,8 +176,16 @@ pub(crate) async fn find(daemon: &Daemon, reference: &str, scope: Option<&str>) 
     }
 }
 
-async fn create(daemon: Shared, actor: Actor, Heard(body, ignored): Heard<NetworkCreateBody>) -> Reply {
+async fn create(
+    daemon: Shared,
+    actor: Actor,
+    call: Call,
+    Heard(body, mut ignored): Heard<NetworkCreateBody>,
+) -> Reply {
     let mut spec = body.spec;
+    if !call.since(48) && spec.enable_ipv4.take() == Some(false) {
+        ignored.push("EnableIPv4 has no effect before API 1.48".to_owned());
+    }
     admission::network::create(&daemon, &actor, &mut spec)?;
     add_default_options(&mut spec, &daemon.settings.defaults.networks);
     if spec.name.is_empty() {

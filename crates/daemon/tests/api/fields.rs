@@ -68,6 +68,34 @@ fn fields_of_containers_act_or_are_told() {
 }
 
 #[test]
+fn older_clients_get_what_their_version_means() {
+    let daemon = TestDaemon::start("fields-old");
+    daemon.import_busybox();
+    let made =
+        read(&daemon.call("POST", "/v1.47/networks/create", r#"{"Name": "old", "EnableIPv4": false}"#));
+    assert_eq!(made["Warning"], "EnableIPv4 has no effect before API 1.48");
+    assert_eq!(read(&daemon.call("GET", "/networks/old", ""))["EnableIPv4"], true);
+    let endpoints = json!({"old": {"Aliases": ["db"], "MacAddress": "02:00:00:00:00:09"}});
+    let body = json!({"Image": "busybox", "Cmd": ["true"], "Hostname": "host", "NetworkingConfig": {"EndpointsConfig": endpoints}});
+    let id = read(&daemon.call("POST", "/containers/create?name=box", &body.to_string()))["Id"].take();
+    let short = &id.as_str().unwrap()[..12];
+    for (version, aliases) in [("1.44", json!(["db", short, "host"])), ("1.45", json!(["db"]))] {
+        let found = read(&daemon.call("GET", &format!("/v{version}/containers/box/json"), ""));
+        assert_eq!(found["NetworkSettings"]["Networks"]["old"]["Aliases"], aliases);
+        assert_eq!(found["Config"]["MacAddress"], "02:00:00:00:00:09");
+    }
+    let (old, new) = (read(&daemon.call("GET", "/v1.48/info", "")), read(&daemon.call("GET", "/info", "")));
+    assert_eq!(
+        (&old["RuncCommit"]["Expected"], old.get("FirewallBackend")),
+        (&old["RuncCommit"]["ID"], None)
+    );
+    assert_eq!(
+        (new["RuncCommit"].get("Expected"), &new["FirewallBackend"]["Driver"]),
+        (None, &json!("nftables"))
+    );
+}
+
+#[test]
 fn a_container_with_endpoints_and_no_mode_is_not_in_the_default_network() {
     let daemon = TestDaemon::start("fields-mode");
     daemon.import_busybox();

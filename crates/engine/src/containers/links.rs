@@ -57,6 +57,13 @@ impl Containers {
         names
     }
 
+    /// The id of the container to which a link of another one leads.
+    pub fn linked_as(&self, parent: &str, alias: &str) -> Option<String> {
+        let parent = self.directory.find(parent).ok()?;
+        let record = parent.record();
+        links::of(&record).find(|link| link.alias == alias).map(|link| link.container.clone())
+    }
+
     /// Updates the hosts files of the containers that are linked to one which has started or was renamed.
     pub(crate) fn tell_linked(&self, container: &Container) {
         for parent in self.directory.all().iter().filter(|parent| parent.id != container.id) {

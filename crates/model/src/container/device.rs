@@ -21,7 +21,7 @@ pub struct DeviceRequest {
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
     pub capabilities: Vec<Vec<String>>,
     /// Options of the driver.
-    #[serde(deserialize_with = "nullable")]
+    #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
     pub options: BTreeMap<String, String>,
 }
 

@@ -10,13 +10,15 @@ use gantry_api::stdcopy::{HEADER, Stream as Std, header};
 use gantry_api::time::parse_bound;
 use gantry_engine::{LogLine, LogOptions};
 use gantry_logging::Origin;
-use gantry_model::container::Program;
+use gantry_model::container::{ContainerStatus, Program};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 
 pub(super) async fn logs(daemon: Shared, Pinned(id): Pinned, call: Call) -> Reply {
     let container = daemon.engine.containers.get(&id)?;
-    let options = options(&call)?;
+    let mut options = options(&call)?;
+    // The engine would wait for the first start. Docker doesn't, and a start that has failed may never be repeated.
+    options.follow &= container.state.status != ContainerStatus::Created;
     let shape = Shape {
         tty: container.spec.tty,
         timestamps: call.query.flag("timestamps"),

@@ -123,7 +123,14 @@ fn mounts(container: &ContainerView) -> Vec<MountPoint> {
 /// The inspection of a container.
 pub fn inspect(container: &ContainerView) -> ContainerInspect {
     let path = |path: &std::path::Path| path.to_string_lossy().into_owned();
-    let (config, host_config) = gantry_api::config::shown(&container.spec);
+    let (mut config, host_config) = gantry_api::config::shown(&container.spec);
+    // Before API 1.44 the address in the first network stood here, and some clients still look nowhere else.
+    let first = container.network.networks.get(&container.spec.network.to_string());
+    if let Some(mac) =
+        first.and_then(|first| first.wanted.mac.as_ref()).filter(|_| config.mac_address.is_empty())
+    {
+        config.mac_address.clone_from(mac);
+    }
     ContainerInspect {
         id: container.id.to_string(),
         created: time::format(container.created),
@@ -149,6 +156,20 @@ pub fn inspect(container: &ContainerView) -> ContainerInspect {
         config,
         network_settings: network_settings(container),
         ..ContainerInspect::default()
+    }
+}
+
+/// Before API 1.45 there were no `DNSNames`, and a container's short id and host name counted among its aliases.
+pub fn add_old_aliases(answer: &mut ContainerInspect) {
+    let names = [answer.id.get(..12).unwrap_or_default(), &answer.config.hostname];
+    let networks = answer.network_settings.networks.iter_mut();
+    for (_, endpoint) in networks.filter(|(name, _)| !matches!(name.as_str(), "bridge" | "host" | "none")) {
+        let aliases = endpoint.aliases.get_or_insert_default();
+        for name in names {
+            if !aliases.iter().any(|alias| alias == name) {
+                aliases.push(name.to_owned());
+            }
+        }
     }
 }
 

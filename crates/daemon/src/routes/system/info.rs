@@ -7,7 +7,8 @@ use crate::http::{Call, Reply, stream};
 use crate::routes::containers::STORAGE_DRIVER;
 use crate::settings::Reach;
 use gantry_api::system::{
-    AddressPool, Commit, DeviceInfo, IndexInfo, InfoResponse, PluginsInfo, RegistryConfig, RuntimeInfo,
+    AddressPool, Commit, DeviceInfo, FirewallInfo, IndexInfo, InfoResponse, PluginsInfo, RegistryConfig,
+    RuntimeInfo,
 };
 use jiff::Timestamp;
 use std::collections::BTreeMap;
@@ -22,7 +23,7 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
     let settings = &daemon.settings;
     let (nfd, threads) = host::own_use();
     let has = |controller| settings.has_cgroups() && host::has_controller(controller);
-    let commit = || Commit { id: VERSION.to_owned() };
+    let commit = |id: &str| Commit { id: id.to_owned(), expected: (!call.since(49)).then(|| id.to_owned()) };
     let answer = InfoResponse {
         id: daemon.id.clone(),
         containers: number(counts.containers),
@@ -72,9 +73,9 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
         swarm: daemon.swarm_section(),
         live_restore_enabled: true,
         init_binary: "docker-init".to_owned(),
-        containerd_commit: Commit { id: "none: not needed".to_owned() },
-        runc_commit: commit(),
-        init_commit: commit(),
+        containerd_commit: commit("none: not needed"),
+        runc_commit: commit(VERSION),
+        init_commit: commit(VERSION),
         security_options: security_options(&daemon),
         default_address_pools: settings
             .default_address_pools
@@ -94,6 +95,7 @@ pub(super) async fn info(daemon: Shared, call: Call) -> Reply {
             .into_iter()
             .map(|id| DeviceInfo { source: "cdi".to_owned(), id })
             .collect(),
+        firewall_backend: call.since(49).then(|| FirewallInfo { driver: "nftables".to_owned() }),
         bridge_nf_iptables: bridge_nf,
         bridge_nf_ip6tables: bridge_nf,
         warnings: daemon.warnings(),
