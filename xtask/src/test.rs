@@ -1,7 +1,7 @@
 //! `cargo xtask test`: the suites of the whole system, and the tests of the crates.
 //!
 //! ```text
-//! compile ─► the suites that need quiet, one by one ─► all others and the crates' tests, in three lanes
+//! compile ─► the suites that need quiet, one by one ─► all others and the crates' tests, in three lanes ─► the long ones
 //!        └─► compile the crates' tests, with the time that the suites leave
 //! ```
 //!
@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 use steps::{Steps, failures};
 
 const OF_CRATES: [&str; 4] = ["test", "--workspace", "--exclude", "acceptance"];
@@ -40,6 +41,11 @@ const LONGEST: [&str; 11] = [
     "one_node",
     "package",
 ];
+/// What runs last: a name, a suite, and what would follow `--acceptance`.
+const LONG: [(&str, &str, &[&str]); 2] =
+    [("moby", "clients", &["moby"]), ("300 kills", "kills", &["kills", "--kills", "300"])];
+/// They begin by then. A whole run has 70 minutes, and they take up to 15.
+const LATEST_LONG: Duration = Duration::from_secs(55 * 60);
 
 /// Runs the tests that the arguments choose.
 pub fn run_all(args: &[String]) -> Outcome {
@@ -71,8 +77,29 @@ pub fn run_all(args: &[String]) -> Outcome {
     let compiling = when_idle(cargo().args(OF_CRATES).arg("--no-run")).stderr(Stdio::null()).spawn();
     let ran = run_suites(&built, &suites, &Choice::default(), Some(crates), &mut steps);
     drop(compiling.and_then(|mut child| child.wait()));
+    let ran = ran.and_then(|()| run_long_ones(&built, &suites, &mut steps));
     steps.print_times();
     ran.and(steps.outcome())
+}
+
+/// Runs moby's own tests and hundreds of kills side by side, unless that would take the whole run over its time.
+fn run_long_ones(built: &Built, suites: &BTreeMap<String, PathBuf>, steps: &mut Steps) -> Outcome {
+    if steps.elapsed() > LATEST_LONG {
+        for (_, _, args) in LONG {
+            println!(
+                "LEFT OUT, because the others took so long: cargo xtask test --acceptance {}",
+                args.join(" ")
+            );
+        }
+        return Ok(());
+    }
+    let command = |(name, suite, args): (&'static str, &str, &[&str])| {
+        let executable = suites.get(suite).ok_or(format!("there is no suite {suite}"))?;
+        let args: Vec<String> = args.iter().map(|&word| word.to_owned()).collect();
+        Ok((name, Choice::read(&args)?.command(built, executable)?))
+    };
+    steps.run_in_lanes(LONG.into_iter().map(command).collect::<Result<_, String>>()?);
+    Ok(())
 }
 
 /// Runs the suites that need quiet, and then the others in lanes, together with the command for the crates' tests.

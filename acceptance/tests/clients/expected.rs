@@ -26,20 +26,32 @@ pub fn read(record: &Path) -> Vec<Outcome> {
 
 /// A reason that begins with this says that a test may also pass.
 const SOMETIMES: &str = "sometimes: ";
+/// A reason that begins with this says that a test runs only if it is asked for. It may pass then.
+const LEFT_OUT: &str = "left out: ";
 
-/// The tests of a list, and whether each of them always fails. Lines without indentation are reasons, and the
-/// indented lines below name the tests to which they apply. `#` starts a comment.
-fn listed(list: &str) -> BTreeMap<&str, bool> {
-    let mut always = true;
+/// The tests of a list, each with its reason. Lines without indentation are reasons, and the indented lines below name the
+/// tests to which they apply. `#` starts a comment.
+fn listed(list: &str) -> BTreeMap<&str, &str> {
+    let mut reason = "";
     let mut tests = BTreeMap::new();
     for line in list.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
         if line.starts_with(' ') {
-            tests.insert(line.trim(), always);
+            tests.insert(line.trim(), reason);
         } else {
-            always = !line.starts_with(SOMETIMES);
+            reason = line;
         }
     }
     tests
+}
+
+/// Whether a list names a test.
+pub fn is_listed(list: &str, test: &str) -> bool {
+    listed(list).contains_key(test)
+}
+
+/// Whether a list says that a test is not run.
+pub fn is_left_out(list: &str, test: &str) -> bool {
+    listed(list).get(test).is_some_and(|reason| reason.starts_with(LEFT_OUT))
 }
 
 /// Panics with every test whose outcome differs from the list.
@@ -57,7 +69,9 @@ fn differences(outcomes: &[Outcome], list: &str) -> Vec<String> {
     for (test, outcome) in ran {
         match (&outcome.trouble, listed.remove(test)) {
             (Some(why), None) => wrong.push(format!("did not pass: {test}: {why}")),
-            (None, Some(true)) => wrong.push(format!("passes now, take it off the list: {test}")),
+            (None, Some(reason)) if !reason.starts_with(SOMETIMES) && !reason.starts_with(LEFT_OUT) => {
+                wrong.push(format!("passes now, take it off the list: {test}"))
+            }
             _ => {}
         }
     }

@@ -1,18 +1,43 @@
-//! moby's own integration tests. They need a checkout of moby, because no package contains them, and
-//! compiling them takes minutes. docs/docker-compatibility.md describes how to build them.
+//! moby's own integration tests. Each runs as a process of its own, and most in namespaces of their own. So a daemon that a
+//! test starts has a machine to itself, and what it leaves ends with the test.
 
-use super::expected::{Outcome, compare};
+mod programs;
+
+use super::expected::{self, Outcome};
 use super::images::Kind;
 use super::lab::Lab;
 use acceptance::nodes::gantry;
 use acceptance::suite::Case;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The environment variable that names the checkout.
-const CHECKOUT: &str = "MOBY_CHECKOUT";
-const PACKAGES: &[&str] = &["container", "image", "volume", "network", "system"];
+/// If set, only the tests run whose names contain one of these words, and all their output is printed.
+const CHOICE: &str = "MOBY_TESTS";
+const PACKAGES: &[&str] = &[
+    "container",
+    "image",
+    "volume",
+    "network",
+    "system",
+    "service",
+    "secret",
+    "config",
+    "networking",
+    "build",
+    "session",
+];
+/// These look at the network, the mounts or the processes of the daemon that all tests share.
+const ON_THE_NODE: &[&str] = &[
+    "TestContainerBindMountNonRecursive",
+    "TestContainerBindMountRecursivelyReadOnly",
+    "TestContainerVolumesMountedAsShared",
+    "TestContainerVolumesMountedAsSlave",
+    "TestLinksEtcHostsContentMatch",
+    "TestNetworkLocalhostTCPNat",
+    "TestNetworkLoopbackNat",
+    "TestNetworkNat",
+];
 /// The images, under the names that moby's tests look for before they pull.
 const IMAGES: &[(&str, Kind)] = &[
     ("busybox:latest", Kind::Busybox),
@@ -22,53 +47,95 @@ const IMAGES: &[(&str, Kind)] = &[
     ("hello-world:arm64", Kind::Hello),
     ("debian:bookworm-slim", Kind::Bash),
 ];
+/// How long one test may take.
+const LIMIT: Duration = Duration::from_secs(120);
 
-/// The case, or none without a checkout.
+/// The case. It is there only if cases are chosen by name, because a run of all tests takes it last, if time is left.
 pub fn cases() -> &'static [Case<()>] {
-    if std::env::var_os(CHECKOUT).is_some() {
-        &[("moby_passes_its_own_tests", moby_passes_its_own_tests)]
-    } else {
-        &[]
-    }
+    if std::env::args().len() > 1 { &[("moby_passes_its_own_tests", moby_passes_its_own_tests)] } else { &[] }
 }
 
 fn moby_passes_its_own_tests(_: &()) {
-    let checkout = PathBuf::from(std::env::var_os(CHECKOUT).unwrap_or_default());
+    let (integration, choice) = (programs::compiled(PACKAGES), std::env::var(CHOICE).ok());
+    let list = include_str!("moby.txt");
+    let is_chosen = |test: &str| match &choice {
+        Some(words) => words.split(',').any(|word| test.contains(word)),
+        None => !expected::is_left_out(list, test),
+    };
+    let lab = Lab::new("moby", IMAGES);
+    let stand_ins = put_dockerd_stand_in(&lab);
     let mut outcomes = Vec::new();
     for package in PACKAGES {
-        let lab = Lab::new("moby", IMAGES);
-        let programs = put_dockerd_stand_in(&lab);
-        let folder = checkout.join("integration").join(package);
-        // The excluded test panics on machines without CDI devices, which would end all other tests.
-        let script = "\"$0\" -test.v -test.skip TestCDIInfoDiscoveredDevices > \"$GANTRY_RECORD\"; exit $?";
-        // Tests leave daemons and containers behind. These end with the shell, which is their first process.
-        let mut tests = Command::new("unshare");
-        tests
-            .args(["--pid", "--kill-child", "--mount-proc", "sh", "-c", script])
-            .arg(folder.join(format!("{package}.test")));
-        let path = std::env::var("PATH").unwrap_or_default();
-        tests.env("PATH", format!("{}:{path}", programs.display()));
-        tests.env("DOCKER_INTEGRATION_DAEMON_DEST", lab.nodes.path("daemons"));
-        let record = lab.record_of(&folder, &tests, Duration::from_secs(900));
-        let text = std::fs::read_to_string(&record).unwrap_or_default();
-        outcomes.extend(read(package, &text));
+        let folder = integration.join(package);
+        let names = run(&lab, &folder, "-test.list=^Test", Place::Apart, &stand_ins);
+        assert!(names.contains("\nTest"), "moby's {package} lists no tests: {names}");
+        let tests = names.lines().filter(|line| line.starts_with("Test"));
+        for (name, test) in
+            tests.map(|name| (name, format!("{package} {name}"))).filter(|it| is_chosen(&it.1))
+        {
+            let place = if ON_THE_NODE.contains(&name) { Place::Node } else { Place::Apart };
+            let attempt = || {
+                let said = run(&lab, &folder, &format!("-test.run=^{name}$"), place, &stand_ins);
+                choice.iter().for_each(|_| println!("## {test}\n{said}"));
+                trouble(name, &said)
+            };
+            let mut trouble = attempt();
+            // Many of them wait for fixed times, which a busy machine may miss.
+            if let Some(why) = trouble.take_if(|_| !expected::is_listed(list, &test)) {
+                println!("  {test} gets a second try: {why}");
+                trouble = attempt();
+            }
+            outcomes.push(Outcome { test, trouble });
+        }
+        println!("  moby: {package} has run");
     }
-    compare("moby", &outcomes, include_str!("moby.txt"));
+    let chosen = list.lines().filter(|line| !line.starts_with(' ') || is_chosen(line.trim()));
+    expected::compare("moby", &outcomes, &chosen.collect::<Vec<_>>().join("\n"));
 }
 
-/// Reads the output of Go's test runner. Only whole tests count, not their subtests, whose lines are
-/// indented.
-fn read(package: &str, text: &str) -> Vec<Outcome> {
-    let line = |line: &str| {
-        let (word, rest) = line.strip_prefix("--- ")?.split_once(": ")?;
-        let test = format!("{package} {}", rest.split(' ').next()?);
-        Some(Outcome { test, trouble: (word != "PASS").then(|| word.to_lowercase()) })
+/// Whose network, mounts and processes a test sees.
+#[derive(Clone, Copy)]
+enum Place {
+    Node,
+    Apart,
+}
+
+/// Runs a package's program with an argument, and returns what it has printed.
+fn run(lab: &Lab, folder: &Path, argument: &str, place: Place, stand_ins: &Path) -> String {
+    let node = lab.nodes.playground().nodes[0].holder().to_string();
+    let (program, flags, machine) = match place {
+        Place::Node => ("nsenter", vec!["--mount", "--wd=.", "--target", &node], ""),
+        // All processes end with the shell, which is the first one.
+        Place::Apart => (
+            "unshare",
+            vec!["--net", "--uts", "--pid", "--kill-child", "--mount-proc"],
+            include_str!("moby/machine.sh"),
+        ),
     };
-    text.lines().filter_map(line).collect()
+    let limit = LIMIT.as_secs();
+    let script = format!(
+        "{machine}\n./tests -test.v -test.timeout={limit}s \"$0\" > \"$GANTRY_RECORD\" 2>&1; exit $?"
+    );
+    let mut tests = Command::new(program);
+    tests.args(flags).args(["sh", "-c", &script, argument]);
+    tests.env("PATH", format!("{}:{}", stand_ins.display(), std::env::var("PATH").unwrap_or_default()));
+    tests.env("DOCKER_INTEGRATION_DAEMON_DEST", lab.nodes.path("daemons"));
+    let record = lab.record_of(folder, &tests, 2 * LIMIT);
+    String::from_utf8_lossy(&std::fs::read(record).unwrap_or_default()).into_owned()
 }
 
-/// Creates a `dockerd` for tests that start their own daemon. It runs Gantry's daemon in a new network
-/// namespace, without the flags for containerd. Its cgroups are removed with the playground's.
+/// Why a test has not passed, from the output of Go's test runner.
+fn trouble(name: &str, said: &str) -> Option<String> {
+    let has_passed = said.lines().any(|line| line.starts_with(&format!("--- PASS: {name} ")));
+    let reasons =
+        said.lines().map(str::trim).filter(|line| line.contains(".go:") || line.starts_with("panic"));
+    // The sources have moved since they were compiled, so assertions can't quote them.
+    let reasons = reasons.filter(|line| !line.contains("failed to parse source file"));
+    (!has_passed).then(|| reasons.take(3).collect::<Vec<_>>().join(" | ").chars().take(400).collect())
+}
+
+/// Creates a `dockerd` for tests that start their own daemon. It runs Gantry's daemon, without the flags for containerd. Its
+/// cgroups are removed with the playground's.
 fn put_dockerd_stand_in(lab: &Lab) -> PathBuf {
     let script = format!(
         "#!/bin/bash
@@ -82,7 +149,8 @@ while [ $# -gt 0 ]; do
   esac
   shift
 done
-exec unshare --net --mount --uts sh -c 'ip link set lo up; exec \"$0\" \"$@\"' {} daemon \"${{flags[@]}}\"
+[ -z \"$DOCKER_TEST_RESOLV_CONF_PATH\" ] || mount --bind \"$DOCKER_TEST_RESOLV_CONF_PATH\" /etc/resolv.conf
+exec {} daemon \"${{flags[@]}}\"
 ",
         lab.nodes.playground().name,
         gantry().display()

@@ -68,7 +68,7 @@ fn pip(act: &str) -> Command {
 }
 
 /// A directory that is filled once for each `content`. It appears only when it is complete.
-fn kept(name: &str, content: &str, fill: impl FnOnce(&Path)) -> PathBuf {
+pub fn kept(name: &str, content: &str, fill: impl FnOnce(&Path)) -> PathBuf {
     use std::hash::{DefaultHasher, Hash, Hasher};
     let mut hasher = DefaultHasher::new();
     content.hash(&mut hasher);

@@ -68,6 +68,10 @@ fn nothing_acknowledged_is_lost_and_nothing_removed_comes_back(nodes: &Nodes) {
             || traces::compare(nodes),
         );
         acts += clients.iter_mut().map(Client::take_count).sum::<u64>();
+        // A suite that is silent for minutes counts as hanging.
+        if round % 50 == 0 {
+            println!("  {round} kills so far");
+        }
     }
     println!("  {acts} acknowledged acts");
     assert!(acts > kills * 5, "the clients did some work: {acts} acts");

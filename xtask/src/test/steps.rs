@@ -31,6 +31,11 @@ impl Steps {
         Steps { began: Instant::now(), times: Vec::new(), failed: Vec::new(), panics: Vec::new() }
     }
 
+    /// The time since the beginning.
+    pub fn elapsed(&self) -> Duration {
+        self.began.elapsed()
+    }
+
     /// Does some work, and notes its time.
     pub fn timed<T>(&mut self, name: &str, work: impl FnOnce() -> T) -> T {
         let (began, result) = (Instant::now(), work());

@@ -1,0 +1,54 @@
+//! The programs with moby's tests. They are compiled once, from Debian's source package of Docker, with Debian's Go and its libraries.
+
+use crate::packages::kept;
+use acceptance::newest;
+use acceptance::packages::printed;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Go, and the libraries that the tests import. All that Docker's package names would be three times as much.
+const GO: &str = include_str!("go-packages.txt");
+const GO_ROOT: &str = "usr/lib/go-1.27";
+/// Where Go looks for Docker's sources.
+const DOCKER: &str = "src/github.com/docker/docker";
+
+/// moby's folder `integration`. Each of these packages has its tests in the program `tests`.
+pub fn compiled(packages: &[&str]) -> PathBuf {
+    let folder = kept("moby", &format!("{packages:?} {GO}"), |folder| {
+        let libraries: Vec<&str> = GO.lines().collect();
+        let tree = newest::programs("go", &libraries, &format!("{GO_ROOT}/bin/go"));
+        let tree = tree.unwrap_or_else(|why| panic!("get Go: {why}"));
+        unpack(folder);
+        for package in packages {
+            compile(&tree, folder, package);
+            println!("  moby: {package} is compiled");
+        }
+    });
+    folder.join(DOCKER).join("integration")
+}
+
+fn unpack(folder: &Path) {
+    newest::source("docker.io", folder).unwrap_or_else(|why| panic!("get Docker's sources: {why}"));
+    let series = std::fs::read_to_string(folder.join("debian/patches/series")).expect("Debian's patches");
+    // These fit the engine to Debian's libraries. Those against failures to build (FTBFS) are for other processors.
+    for patch in series.lines().filter(|name| name.starts_with("engine-") && !name.contains("ftbfs")) {
+        let patch = format!("--input=debian/patches/{patch}");
+        printed(Command::new("patch").args(["--strip=1", &patch]).current_dir(folder));
+    }
+    let place = folder.join(DOCKER);
+    std::fs::create_dir_all(&place)
+        .and_then(|()| std::fs::rename(folder.join("engine"), &place))
+        .unwrap_or_else(|e| panic!("make {}: {e}", place.display()));
+}
+
+fn compile(tree: &Path, folder: &Path, package: &str) {
+    let mut go = Command::new(tree.join(GO_ROOT).join("bin/go"));
+    // Without optimisation and symbols, because each test runs once.
+    go.args(["test", "-c", "-o", "tests", "-vet=off", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"]);
+    go.env("GOPATH", format!("{}:{}", folder.display(), tree.join("usr/share/gocode").display()));
+    go.env("GOROOT", tree.join(GO_ROOT)).env("GOCACHE", folder.join("cache"));
+    go.envs([("GO111MODULE", "off"), ("CGO_ENABLED", "0"), ("GOFLAGS", ""), ("GOGC", "400")]);
+    // The first package takes minutes, which is more than other commands get.
+    let status = go.current_dir(folder.join(DOCKER).join("integration").join(package)).status();
+    assert!(status.as_ref().is_ok_and(|status| status.success()), "compile moby's {package}: {status:?}");
+}
