@@ -1,7 +1,7 @@
 //! `cargo xtask test`: the suites of the whole system, and the tests of the crates.
 //!
 //! ```text
-//! compile ─► the suites that need quiet, one by one ─► all others and the crates' tests, in three lanes ─► the long ones
+//! compile ─► the suites that need quiet, one by one ─► all others and the crates' tests, in three lanes ─► repetitions ─► the long ones
 //!        └─► compile the crates' tests, with the time that the suites leave
 //! ```
 //!
@@ -41,6 +41,8 @@ const LONGEST: [&str; 11] = [
     "one_node",
     "package",
 ];
+/// Suites are repeated on etcd and with other runtimes if that can begin by then. It takes up to five minutes.
+const LATEST_REPETITION: Duration = Duration::from_secs(65 * 60);
 /// What runs last: a name, a suite, and what would follow `--acceptance`.
 const LONG: [(&str, &str, &[&str]); 2] =
     [("moby", "clients", &["moby"]), ("300 kills", "kills", &["kills", "--kills", "300"])];
@@ -77,6 +79,7 @@ pub fn run_all(args: &[String]) -> Outcome {
     let compiling = when_idle(cargo().args(OF_CRATES).arg("--no-run")).stderr(Stdio::null()).spawn();
     let ran = run_suites(&built, &suites, &Choice::default(), Some(crates), &mut steps);
     drop(compiling.and_then(|mut child| child.wait()));
+    let ran = ran.and_then(|()| run_repetitions(&built, &suites, &mut steps));
     let ran = ran.and_then(|()| run_long_ones(&built, &suites, &mut steps));
     steps.print_times();
     ran.and(steps.outcome())
@@ -110,6 +113,7 @@ fn run_suites(
     crates: Option<Command>,
     steps: &mut Steps,
 ) -> Outcome {
+    let is_whole = crates.is_some();
     let mut together = Vec::from_iter(crates.map(|command| (CRATES, command)));
     for (name, executable) in suites {
         let command = || choice.command(built, executable);
@@ -119,16 +123,41 @@ fn run_suites(
             continue;
         }
         steps.run(name, &mut command()?);
-        if name == "cluster" && choice.names.is_empty() {
-            steps.run("cluster on etcd", command()?.env("GANTRY_STORE", "etcd"));
-        }
-        for runtime in OTHER_RUNTIMES.into_iter().filter(|_| name == "oci") {
-            steps.run(&format!("{name} {runtime}"), command()?.env("OCI_RUNTIME", runtime));
+        if !is_whole {
+            repeat(name, command, choice, steps)?;
         }
     }
     together.sort_by_key(|(name, _)| LONGEST.iter().position(|long| long == name).unwrap_or(LONGEST.len()));
     steps.run_in_lanes(together);
     Ok(())
+}
+
+/// Runs a suite again on another store or with other runtimes, if it is such a one.
+fn repeat(
+    name: &str,
+    command: impl Fn() -> Result<Command, String>,
+    choice: &Choice,
+    steps: &mut Steps,
+) -> Outcome {
+    if name == "cluster" && choice.names.is_empty() {
+        steps.run("cluster on etcd", command()?.env("GANTRY_STORE", "etcd"));
+    }
+    for runtime in OTHER_RUNTIMES.into_iter().filter(|_| name == "oci") {
+        steps.run(&format!("{name} {runtime}"), command()?.env("OCI_RUNTIME", runtime));
+    }
+    Ok(())
+}
+
+/// The repetitions of a whole run, unless they would take it over its time.
+fn run_repetitions(built: &Built, suites: &BTreeMap<String, PathBuf>, steps: &mut Steps) -> Outcome {
+    if steps.elapsed() > LATEST_REPETITION {
+        println!(
+            "LEFT OUT, because the others took so long: the suite cluster on etcd, and oci with runc and crun"
+        );
+        return Ok(());
+    }
+    let all = Choice::default();
+    suites.iter().try_for_each(|(name, suite)| repeat(name, || all.command(built, suite), &all, steps))
 }
 
 /// The same command, for processors that nothing else wants (sched(7), `SCHED_IDLE`).
