@@ -10,6 +10,7 @@ pub mod classes;
 pub mod day;
 pub mod dockerd;
 pub mod engine;
+pub mod floor;
 pub mod functions;
 pub mod handover;
 pub mod hundred;

@@ -1,6 +1,7 @@
 //! The life of a container and an exec, in turn with the older build whose `gantry` is named by `GANTRY_BEFORE`.
 
 use super::engine::import;
+use super::floor::{Mock, Start};
 use super::{api, median_ms, table, timed};
 use crate::docker::Docker;
 use crate::image;
@@ -21,7 +22,7 @@ const CASES: [Case; 4] = [
         api::whole_life(docker.socket(), "bench:1", "short")
     }),
     ("exec of /bin/true over the API", exec),
-    ("docker exec of /bin/true", |docker| by_client(docker, "exec host /bin/true")),
+    ("docker exec of /bin/true", docker_exec),
     // It starts no process, so this is nearly all the client's own time.
     ("docker port, for comparison", |docker| by_client(docker, "port host")),
 ];
@@ -37,28 +38,37 @@ pub fn run() -> Result<(), String> {
         import(nodes.docker(1).socket(), &archive, &nodes.path(""))?;
         nodes.docker(1).ok("run -d --name host bench:1 /bin/sleep 100000");
     }
-    let mut rows = Vec::new();
-    for (name, case) in CASES {
-        let mut times = [Vec::new(), Vec::new()];
-        for _ in 0..ROUNDS {
-            for (nodes, times) in sides.iter().zip(&mut times) {
-                for _ in 0..IN_A_ROW {
-                    times.push(timed(|| case(nodes.docker(1)))?);
-                }
-                std::thread::sleep(REST);
-            }
-        }
-        let [before, now] = times.map(|mut times| median_ms(&mut times));
-        rows.push(vec![
-            name.to_owned(),
-            format!("{before:.1}"),
-            format!("{now:.1}"),
-            format!("{:.2}", now / before),
-        ]);
+    let [before, now] = [sides[0].docker(1), sides[1].docker(1)];
+    let mut rows = CASES.iter().map(|case| compare(*case, [before, now])).collect::<Result<Vec<_>, _>>()?;
+    for (start, name) in [
+        (Start::Nothing, "docker exec, a mock daemon that starts nothing"),
+        (Start::Process, "docker exec, a mock daemon that starts it outside any container"),
+    ] {
+        let mock = Mock::new(start)?;
+        rows.push(compare((name, docker_exec), [before, &mock.client(now)])?);
     }
     println!("{ROUNDS} rounds in turn, each {IN_A_ROW} times in a row, medians");
     table(&["case", "before ms", "now ms", "ratio"], &rows);
     Ok(())
+}
+
+/// Measures a case with both daemons in turn, and gives its row.
+fn compare((name, case): Case, sides: [&Docker; 2]) -> Result<Vec<String>, String> {
+    let mut times = [Vec::new(), Vec::new()];
+    for _ in 0..ROUNDS {
+        for (docker, times) in sides.iter().zip(&mut times) {
+            for _ in 0..IN_A_ROW {
+                times.push(timed(|| case(docker))?);
+            }
+            std::thread::sleep(REST);
+        }
+    }
+    let [before, now] = times.map(|mut times| median_ms(&mut times));
+    Ok(vec![name.to_owned(), format!("{before:.1}"), format!("{now:.1}"), format!("{:.2}", now / before)])
+}
+
+fn docker_exec(docker: &Docker) -> Result<(), String> {
+    by_client(docker, "exec host /bin/true")
 }
 
 fn by_client(docker: &Docker, line: &str) -> Result<(), String> {

@@ -16,16 +16,17 @@ const ROUNDS: usize = 5;
 const FOLDERS: usize = 200;
 const FILES: usize = 100;
 
-const CASES: [&str; 9] = [
+const CASES: [&str; 10] = [
     "20 steps, all run",
     "20 steps, all cached",
     "one file changed, 4 of 20 steps run",
     "20 000 files, first time",
     "20 000 files, all cached",
     "one of 20 000 files changed",
-    "docker import of 200 MB",
-    "docker commit of 200 MB",
+    "docker import of 200 MB in large files",
+    "docker commit of the same",
     "docker import of a Debian system",
+    "docker commit of the same",
 ];
 
 /// Measures and prints the result.
@@ -45,15 +46,15 @@ pub fn run() -> Result<(), String> {
     let mut sides = Vec::new();
     for (name, socket) in [("gantry", nodes.docker(1).socket().to_owned()), ("docker", dockerd.socket())] {
         import(&socket, &nodes.path("small.tar"), &nodes.path(""))?;
-        sides.push(Side::new(client(&socket), nodes.path(name), nodes.path("large.tar"))?);
+        sides.push(Side::new(client(&socket), nodes.path(name))?);
     }
     let own = Docker::new(nodes.docker(1).socket(), &nodes.path("")).by(crate::nodes::gantry());
     let mut cached = Vec::new();
     for round in 0..ROUNDS {
         for side in &mut sides {
             side.round(round)?;
-            side.time(8, &["import", &debian.display().to_string(), "debian:1"])?;
-            expect(&side.docker, &["rmi", "debian:1"])?;
+            side.layers(6, &nodes.path("large.tar"))?;
+            side.layers(8, &debian)?;
         }
         let small = sides[0].folder.join("small").display().to_string();
         cached.push(timed(|| expect(&own, &["build", "-t", "small", &small]))?);
@@ -102,13 +103,12 @@ fn size(archive: &Path) -> Result<String, String> {
 struct Side {
     docker: Docker,
     folder: PathBuf,
-    archive: PathBuf,
     /// By case.
     times: Vec<Vec<Duration>>,
 }
 
 impl Side {
-    fn new(docker: Docker, folder: PathBuf, archive: PathBuf) -> Result<Side, String> {
+    fn new(docker: Docker, folder: PathBuf) -> Result<Side, String> {
         for number in 0..8 {
             write(&folder.join(format!("small/f{number}")), &format!("{number}\n"))?;
         }
@@ -117,7 +117,7 @@ impl Side {
             let content = format!("{:.<99}\n", format!("{} {above} {file} ", folder.display()));
             write(&folder.join(format!("tree/d{above:03}/f{file:02}")), &content)?;
         }
-        Ok(Side { docker, folder, archive, times: vec![Vec::new(); CASES.len()] })
+        Ok(Side { docker, folder, times: vec![Vec::new(); CASES.len()] })
     }
 
     fn time(&mut self, case: usize, arguments: &[&str]) -> Result<(), String> {
@@ -149,16 +149,19 @@ impl Side {
         }
         self.time(4, &["build", "-t", "tree", &at])?;
         write(&changed, &format!("changed {round}\n"))?;
-        self.time(5, &["build", "-t", "tree", &at])?;
-        let archive = self.archive.display().to_string();
-        self.time(6, &["import", &archive, "large:1"])?;
+        self.time(5, &["build", "-t", "tree", &at])
+    }
+
+    /// Imports an archive, and commits the same files. These are this case and the next one.
+    fn layers(&mut self, case: usize, archive: &Path) -> Result<(), String> {
+        self.time(case, &["import", &archive.display().to_string(), "large:1"])?;
         // The container has the same files as a change of its own.
         expect(&self.docker, &["create", "--name", "changed", "bench:1", "/bin/true"])?;
-        let unpacked = self.docker.with_input("cp - changed:/", &read(&self.archive)?);
+        let unpacked = self.docker.with_input("cp - changed:/home", &read(archive)?);
         if unpacked.code != 0 {
             return Err(format!("docker cp: {}", unpacked.err));
         }
-        self.time(7, &["commit", "changed", "changed:1"])?;
+        self.time(case + 1, &["commit", "changed", "changed:1"])?;
         expect(&self.docker, &["rm", "changed"])?;
         expect(&self.docker, &["rmi", "large:1", "changed:1"])
     }

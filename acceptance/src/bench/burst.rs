@@ -2,9 +2,10 @@
 //! much memory the daemon keeps afterwards. If `GANTRY_BEFORE` names the `gantry` of an older build, that
 //! build is measured first.
 
-use super::{api, memory, table};
+use super::floor::{Mock, Start};
+use super::{api, memory, table, timed};
 use crate::cluster::{image, up_with_image};
-use crate::docker::answer;
+use crate::docker::{Docker, answer};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -28,21 +29,7 @@ pub fn run() -> Result<(), String> {
     api::whole_life(&socket, &image, "first")?;
     let mut rows = vec![vec!["before".to_owned(), String::new(), String::new(), resident().to_string()]];
     for round in 1..=ROUNDS {
-        let begun = Instant::now();
-        let clients: Vec<_> = (0..CROWD)
-            .map(|_| {
-                let mut run = docker.command(["run", "--rm", &image, "/bin/true"]);
-                run.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
-            })
-            .collect::<Result<_, _>>()
-            .map_err(|e| format!("start docker: {e}"))?;
-        for client in clients {
-            let ended = answer(client.wait_with_output().map_err(|e| format!("wait for docker: {e}"))?);
-            if ended.code != 0 {
-                return Err(format!("docker run: exit code {}: {}", ended.code, ended.err));
-            }
-        }
-        let by_client = begun.elapsed();
+        let by_client = timed(|| crowd(docker, &image))?;
         let begun = Instant::now();
         std::thread::scope(|scope| {
             let lives: Vec<_> = (0..CROWD)
@@ -55,10 +42,39 @@ pub fn run() -> Result<(), String> {
         })?;
         let by_api = begun.elapsed();
         std::thread::sleep(REST);
-        let seconds = |time: Duration| format!("{:.2}", time.as_secs_f64());
         rows.push(vec![round.to_string(), seconds(by_client), seconds(by_api), resident().to_string()]);
     }
     println!("{CROWD} containers of /bin/true at once");
     table(&["round", "docker run --rm, s", "over the API, s", "daemon afterwards, MiB"], &rows);
+    for (start, what) in [
+        (Start::Nothing, "starts nothing"),
+        (Start::Namespace, "only makes a network namespace and a process"),
+    ] {
+        let mock = Mock::new(start)?;
+        let times = (0..ROUNDS).map(|_| timed(|| crowd(&mock.client(docker), &image)).map(seconds));
+        println!("a mock daemon that {what}: {} s", times.collect::<Result<Vec<_>, _>>()?.join(", "));
+    }
+    Ok(())
+}
+
+fn seconds(time: Duration) -> String {
+    format!("{:.2}", time.as_secs_f64())
+}
+
+/// Starts all clients, and waits for them.
+fn crowd(docker: &Docker, image: &str) -> Result<(), String> {
+    let clients: Vec<_> = (0..CROWD)
+        .map(|_| {
+            let mut run = docker.command(["run", "--rm", image, "/bin/true"]);
+            run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
+        })
+        .collect::<Result<_, _>>()
+        .map_err(|e| format!("start docker: {e}"))?;
+    for client in clients {
+        let ended = answer(client.wait_with_output().map_err(|e| format!("wait for docker: {e}"))?);
+        if ended.code != 0 {
+            return Err(format!("docker run: exit code {}: {}", ended.code, ended.err));
+        }
+    }
     Ok(())
 }
