@@ -54,7 +54,7 @@ const PORTS_AT: [&str; 2] = ["ports-at", "ports-at6"];
 const LOOPBACK: &str = "loopback6";
 const LINKS: &str = "links";
 /// The families, in the order of the names of their sets.
-const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
+pub(crate) const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
 /// Ports of the mesh.
 const MESH_PORTS: &str = "mesh-ports";
 /// Ports of the mesh that answer only at the addresses in [`MESH_AT`].
@@ -71,9 +71,12 @@ const WAKE_PORTS: &str = "wake-ports";
 const WAKE_AT: [&str; 2] = ["wake-at", "wake-at6"];
 /// Upper half of the marks of mesh connections. The lower half is the index of the entry node.
 pub const MESH_MARK: u32 = 0x6779_0000;
-const TCP: u8 = 6;
-const UDP: u8 = 17;
 const MESH_MARK_MASK: u32 = 0xffff_0000;
+/// Protocol numbers.
+pub(crate) const TCP: u8 = 6;
+pub(crate) const UDP: u8 = 17;
+/// The network 127.0.0.0/8.
+const LOOPBACK_NET: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 0);
 
 /// The data from which the table is made.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -402,10 +405,9 @@ fn chains(t: &mut Transaction) {
 }
 
 fn raw(t: &mut Transaction, rules: &NodeRules) {
-    let loopback = Ipv4Addr::new(127, 0, 0, 0);
-    t.rule("raw", &Rule::new().input_in(LINKS).daddr_in(loopback, 8).drop());
+    t.rule("raw", &Rule::new().input_in(LINKS).daddr_in(LOOPBACK_NET, 8).drop());
     let Some(mesh) = &rules.mesh else { return };
-    t.rule("raw", &Rule::new().input(&mesh.link).daddr_in(loopback, 8).drop());
+    t.rule("raw", &Rule::new().input(&mesh.link).daddr_in(LOOPBACK_NET, 8).drop());
     // Only nodes may send to mesh addresses. Replies to nodes pass through here.
     for pool in [MESH_POOL, MESH_POOL_6] {
         let stranger =
@@ -467,10 +469,7 @@ fn nat(t: &mut Transaction, rules: &NodeRules) {
     }
     // The node's own connections were translated on their way out. So this packet is from a neighbour, and the kernel
     // would refuse its address only after the translation.
-    t.rule(
-        "prerouting",
-        &Rule::new().daddr_in(Ipv4Addr::new(127, 0, 0, 0), 8).with(Expr::Verdict(Verdict::Return)),
-    );
+    t.rule("prerouting", &Rule::new().daddr_in(LOOPBACK_NET, 8).with(Expr::Verdict(Verdict::Return)));
     for chain in ["prerouting", "output"] {
         t.rule(chain, &Rule::new().to_this_host().jump("published"));
     }
@@ -562,8 +561,7 @@ fn forward(t: &mut Transaction, rules: &NodeRules) {
 }
 
 fn postrouting(t: &mut Transaction, rules: &NodeRules) {
-    let loopback =
-        || [Rule::new().saddr_in(Ipv4Addr::new(127, 0, 0, 0), 8), Rule::new().saddr(Ipv6Addr::LOCALHOST)];
+    let loopback = || [Rule::new().saddr_in(LOOPBACK_NET, 8), Rule::new().saddr(Ipv6Addr::LOCALHOST)];
     for own in loopback() {
         t.rule("postrouting", &own.output_in(LINKS).masquerade());
     }

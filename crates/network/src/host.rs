@@ -2,7 +2,7 @@
 //! them.
 
 use crate::error::{NetworkError, Result, kernel};
-use crate::firewall::{self, NodeRules, PortRule, Start};
+use crate::firewall::{self, NodeRules, PortRule, Start, UDP};
 use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::address::Address;
 use gantry_linux::netlink::link::{Change, Kind, Link, Mac, NewLink, Peer, Port, change, configure_port};
@@ -15,9 +15,6 @@ use gantry_model::overlay::{IpFamily, Subnet};
 use std::net::{IpAddr, Ipv6Addr};
 use std::os::fd::AsFd;
 use std::sync::Mutex;
-
-/// Protocol number.
-const UDP: u8 = 17;
 
 /// The node's namespace. Calls may come from any thread, whatever namespace that thread is in.
 #[derive(Debug)]

@@ -16,7 +16,7 @@
 use super::plan::{Desired, Mesh, mesh_pools};
 use super::{MESH_LINK, host_address};
 use crate::error::Result;
-use crate::firewall::{MESH_MARK, MeshPortRules, MeshRules};
+use crate::firewall::{MESH_MARK, MeshPortRules, MeshRules, UDP};
 use crate::host::{self, Host};
 use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::address::Address;
@@ -30,7 +30,6 @@ use std::net::IpAddr;
 
 /// The routing table of entry node *i* has this number plus *i*.
 const TABLES: u32 = 0x6779_0000;
-const UDP: u8 = 17;
 /// Priority of our routing rules: before the main table (32 766).
 const PRIORITY: u32 = 26_000;
 

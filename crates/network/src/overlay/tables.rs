@@ -7,8 +7,9 @@
 //! uses the deleted data.
 
 use super::Overlay;
-use super::vip::{self, Before, FAMILIES, Updates, VipRules};
+use super::vip::{self, Before, Updates, VipRules};
 use crate::error::{NetworkError, Result, kernel};
+use crate::firewall::FAMILIES;
 use crate::networks::Networks;
 use crate::store::SandboxRecord;
 use gantry_linux::netlink::Socket;

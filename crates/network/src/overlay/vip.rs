@@ -3,6 +3,7 @@
 //! So a change to one service writes only its own elements, however many services there are. Each family has
 //! its own table here, because `nft` 1.0 fails to print such a map in a table for both. Pure.
 
+use crate::firewall::{FAMILIES, TCP, UDP};
 use crate::spread::{self, Counts};
 use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::ip_bytes;
@@ -14,10 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The families, each of which has a table.
-pub const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
-const TCP: u8 = 6;
-const UDP: u8 = 17;
 /// Maps virtual address and slot to a backend.
 const BACKENDS: &str = "backends";
 /// Virtual addresses without any backend.
