@@ -94,9 +94,17 @@ pub fn image(text: &str) -> String {
 /// `*:8080->80/tcp`; host ports belong to tasks.
 pub fn ports(ports: &[Value]) -> String {
     let published = ports.iter().filter(|p| p.text("PublishMode") != "host" && p.int("PublishedPort") > 0);
-    let texts = published
-        .map(|p| format!("*:{}->{}/{}", p.int("PublishedPort"), p.int("TargetPort"), p.text("Protocol")));
-    texts.collect::<Vec<_>>().join(", ")
+    published.map(port).collect::<Vec<_>>().join(", ")
+}
+
+/// `*:8080->80/tcp`, or with the one address at which the port answers.
+pub fn port(port: &Value) -> String {
+    let at = match port.text("GantryHostIP") {
+        "" => "*".to_owned(),
+        address if address.contains(':') => format!("[{address}]"),
+        address => address.to_owned(),
+    };
+    format!("{at}:{}->{}/{}", port.int("PublishedPort"), port.int("TargetPort"), port.text("Protocol"))
 }
 
 #[cfg(test)]
@@ -115,5 +123,7 @@ mod tests {
         let all =
             [json!({"PublishMode": "ingress", "PublishedPort": 8080, "TargetPort": 80, "Protocol": "tcp"})];
         assert_eq!(ports(&all), "*:8080->80/tcp");
+        let at = |address| json!({"GantryHostIP": address, "PublishedPort": 53, "TargetPort": 5, "Protocol": "udp"});
+        assert_eq!(ports(&[at("127.0.0.1"), at("::1")]), "127.0.0.1:53->5/udp, [::1]:53->5/udp");
     }
 }

@@ -1,5 +1,6 @@
 //! The table of tasks that `service ps` and `node ps` print.
 
+use super::list::port;
 use crate::client::{Call, Query};
 use crate::command::container::{self, stats};
 use crate::command::node::list::capital;
@@ -178,11 +179,6 @@ fn list(tasks: &Value, names: &Names, uses: &HashMap<String, ClassUse>, whole: b
 /// Tasks of a global service are grouped by node. Those of a replicated service move between nodes.
 fn slot_node(task: &Value) -> String {
     if task.int("Slot") == 0 { task.text("NodeID").to_owned() } else { String::new() }
-}
-
-/// `*:8080->80/tcp`
-fn port(port: &Value) -> String {
-    format!("*:{}->{}/{}", port.int("PublishedPort"), port.int("TargetPort"), port.text("Protocol"))
 }
 
 fn row(
