@@ -149,8 +149,7 @@ pub(crate) fn place<V: Send + Sync + 'static>(
             // Containers write a volume's content, so a link in it must not lead out of it.
             Source::Volume { name, subpath, .. } => {
                 let (root, visit) = volume(name)?;
-                open_subpath(&root, subpath, format!("volume {name}"))?;
-                let place = volume_place(&root, Path::new(subpath), rest, mount.rw)?;
+                let place = volume_place((name, root), subpath, rest, mount.rw)?;
                 Ok(Place { _visit: Some(Box::new(visit)), ..place })
             }
             // This mount exists only while the container runs.
@@ -182,14 +181,14 @@ pub(crate) fn open_subpath(root: &Root, subpath: &str, base: String) -> Result<O
 }
 
 /// A path beneath a folder of a volume, which may be a single file.
-fn volume_place(volume: &Root, subpath: &Path, rest: PathBuf, writable: bool) -> Result<Place> {
-    match volume.subroot(subpath) {
-        Ok(root) => Ok(Place::new(root, rest, writable)),
-        Err(error) if error.kind() == std::io::ErrorKind::NotADirectory => {
-            Ok(Place::new(volume.try_clone()?, subpath, writable))
-        }
-        Err(error) => Err(error.into()),
-    }
+fn volume_place((name, volume): (&str, Root), subpath: &str, rest: PathBuf, writable: bool) -> Result<Place> {
+    let part = open_subpath(&volume, subpath, format!("volume {name}"))?;
+    let path = volume.host_path().join(subpath);
+    let stat = rustix::fs::fstat(&part).map_err(|errno| crate::error::io("stat", &path)(errno.into()))?;
+    Ok(match rustix::fs::FileType::from_raw_mode(stat.st_mode).is_dir() {
+        true => Place::new(Root::from_fd(part, path), rest, writable),
+        false => Place::new(volume, subpath, writable),
+    })
 }
 
 /// Finds the mount that contains a path, by comparing the texts. Also returns the rest of the path.
@@ -258,10 +257,11 @@ mod tests {
         std::fs::write(folder.join("volume/file"), "x").unwrap();
         std::os::unix::fs::symlink(folder.join("outside"), folder.join("volume/link")).unwrap();
         let volume = Root::open(folder.join("volume")).unwrap();
-        let place = |subpath: &str| volume_place(&volume, Path::new(subpath), PathBuf::new(), true);
+        let place =
+            |subpath: &str| volume_place(("v", volume.try_clone().unwrap()), subpath, PathBuf::new(), true);
         let outcome = (place("link"), place("folder").unwrap(), place("file").unwrap());
         std::fs::remove_dir_all(&folder).unwrap();
-        assert!(outcome.0.is_err(), "the link's target does not exist in the volume");
+        assert!(matches!(outcome.0, Err(Error::SubpathEscapes { .. })));
         assert_eq!(outcome.1.root.host_path(), folder.join("volume/folder"));
         assert_eq!(outcome.2.path, Path::new("file"));
     }

@@ -218,8 +218,13 @@ fn volume(spec: &Mount) -> Result<MountSource, Invalid> {
 
 /// Docker has this sentence for images, too.
 fn check_subpath(subpath: &str) -> Result<(), Invalid> {
-    let path = Path::new(subpath);
-    if path.is_absolute() || path.components().any(|part| part == Component::ParentDir) {
+    let depth = Path::new(subpath).components().try_fold(0usize, |depth, part| match part {
+        Component::Normal(_) => Some(depth + 1),
+        Component::CurDir => Some(depth),
+        Component::ParentDir => depth.checked_sub(1),
+        Component::RootDir | Component::Prefix(_) => None,
+    });
+    if depth.is_none() {
         return Err(invalid(format!("subpath must be a relative path within the volume: '{subpath}'")));
     }
     Ok(())

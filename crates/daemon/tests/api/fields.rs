@@ -96,6 +96,28 @@ fn older_clients_get_what_their_version_means() {
 }
 
 #[test]
+fn the_log_of_a_container_that_never_ran_ends_at_once() {
+    let daemon = TestDaemon::start("fields-log");
+    daemon.import_busybox();
+    read(&daemon.call("POST", "/containers/create?name=box", r#"{"Image": "busybox", "Cmd": ["true"]}"#));
+    let log = daemon.call("GET", "/containers/box/logs?stdout=1&follow=1", "");
+    assert_eq!((log.status, log.body.as_str()), (200, ""));
+}
+
+#[test]
+fn a_subpath_may_go_up_within_its_volume() {
+    let daemon = TestDaemon::start("fields-subpath");
+    daemon.import_busybox();
+    for (subpath, status) in [("a/../a", 201), ("a/../..", 400), ("/a", 400)] {
+        let mount =
+            json!({"Type": "volume", "Source": "v", "Target": "/v", "VolumeOptions": {"Subpath": subpath}});
+        let body = json!({"Image": "busybox", "Cmd": ["true"], "HostConfig": {"Mounts": [mount]}});
+        let answer = daemon.call("POST", "/containers/create", &body.to_string());
+        assert_eq!(answer.status, status, "{subpath}: {}", answer.body);
+    }
+}
+
+#[test]
 fn a_container_with_endpoints_and_no_mode_is_not_in_the_default_network() {
     let daemon = TestDaemon::start("fields-mode");
     daemon.import_busybox();
