@@ -5,6 +5,7 @@
 
 use crate::daemon::Daemon;
 use gantry_cluster::{AttachRequest, Attachment, Cluster, ErrorKind};
+use gantry_engine::error::Cause;
 use gantry_engine::{BoxFuture, Engine, Given, NetworkSource};
 use gantry_model::endpoint::EndpointSpec;
 use gantry_model::id::{ContainerId, TaskId};
@@ -54,7 +55,7 @@ impl ClusterNetworks {
         container: &ContainerId,
         names: Vec<String>,
         wanted: &EndpointSpec,
-    ) -> Result<Option<Given>, String> {
+    ) -> Result<Option<Given>, Cause> {
         let held = self.held(container, &[network]);
         if let Some(place) = held.as_ref().filter(|place| place.names == names) {
             return Ok(Some(given(place)));
@@ -79,7 +80,7 @@ impl ClusterNetworks {
             // learn the new name with the next request.
             Err(_) if let Some(place) = held => Ok(Some(given(&place))),
             Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::NotInSwarm) => Ok(None),
-            Err(error) => Err(error.message),
+            Err(error) => Err(error.into()),
         }
     }
 }
@@ -96,7 +97,7 @@ impl NetworkSource for ClusterNetworks {
         container: &'a ContainerId,
         names: Vec<String>,
         wanted: &'a EndpointSpec,
-    ) -> BoxFuture<'a, Result<Option<Given>, String>> {
+    ) -> BoxFuture<'a, Result<Option<Given>, Cause>> {
         Box::pin(self.ask(network, container, names, wanted))
     }
 
@@ -105,14 +106,14 @@ impl NetworkSource for ClusterNetworks {
         network_id: &'a str,
         container: &'a ContainerId,
         names: Vec<String>,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), Cause>> {
         Box::pin(async move {
             if self.held(container, &[network_id]).is_none_or(|place| place.names == names) {
                 return Ok(());
             }
             let (network, container_id) = (network_id.to_owned(), container.to_string());
             let request = AttachRequest { network, container_id, names, ..AttachRequest::default() };
-            self.cluster.attach_network(request).await.map(drop).map_err(|error| error.message)
+            self.cluster.attach_network(request).await.map(drop).map_err(Cause::from)
         })
     }
 

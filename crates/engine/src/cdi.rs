@@ -10,7 +10,7 @@ mod tests;
 pub(crate) mod watch;
 
 use crate::claims::{self, Claim};
-use crate::error::{Error, Result, parameter};
+use crate::error::{Conflict, Error, Result, parameter};
 use crate::view::DeviceView;
 use edits::Edits;
 use gantry_model::container::DeviceRequest;
@@ -175,9 +175,9 @@ impl Devices {
                     let is_gone = request.choose(&described).is_ok();
                     return self.refusal(if is_gone { "a requested device is missing" } else { &why });
                 }
-                let held = reserved().map(|(claim, held)| format!("{} has {}", claim.holder, held.name));
-                let held = held.collect::<Vec<_>>().join(", ");
-                Error::Conflict(format!("the requested devices are reserved: {held}"))
+                let held =
+                    reserved().map(|(claim, held)| (claim.holder.clone(), held.name.clone())).collect();
+                Conflict::DevicesReserved { held }.into()
             })?;
             for device in found.iter().filter_map(|name| there.iter().find(|device| device.name == *name)) {
                 chosen.extend((!chosen.contains(device)).then(|| device.clone()));
@@ -192,8 +192,8 @@ impl Devices {
         let devices = self.choose(&requests, others)?;
         for device in &devices {
             if let Some(other) = others.iter().find(|other| other.shared.iter().any(|d| d.overlaps(device))) {
-                let (name, holder) = (&device.name, &other.holder);
-                return Err(Error::Conflict(format!("reserve the device {name}: {holder} uses it")));
+                let (device, holder) = (device.name.clone(), other.holder.clone());
+                return Err(Conflict::DeviceInUse { device, holder }.into());
             }
         }
         Ok(devices)

@@ -1,6 +1,6 @@
 //! A container's devices, and the engine's access to its cgroup.
 
-use crate::error::{Error, Result, io, parameter};
+use crate::error::{Error, Result, invalid, io, parameter};
 use gantry_linux::cgroup::{Cgroup, CgroupError, Hierarchies, Layout};
 use gantry_model::container::{DeviceMapping, Spec};
 use gantry_runtime::oci;
@@ -32,10 +32,13 @@ pub(crate) fn one(mapping: &DeviceMapping) -> Result<Vec<(oci::Device, String)>>
         if mapping.path_in_container.is_empty() { &mapping.path_on_host } else { &mapping.path_in_container };
     // A link such as /dev/cdrom stands for the node that it leads to.
     let real = source.canonicalize().map_err(|error| {
-        parameter(format!(
-            "error gathering device information while adding custom device {:?}: {error}",
-            mapping.path_on_host
-        ))
+        invalid(
+            format!(
+                "error gathering device information while adding custom device {:?}",
+                mapping.path_on_host
+            ),
+            error,
+        )
     })?;
     if real.is_dir() {
         let nodes = nodes_below(&real)?;

@@ -1,10 +1,17 @@
 //! The errors of the engine. Each is a sentence that names the failed action and its object. The kind decides
 //! the HTTP status.
 
+mod refusal;
+
 pub use gantry_model::error::chain as whole;
+pub use refusal::{Conflict, Forbidden};
+
 use gantry_runtime::monitor::Failure;
 use rustix::io::Errno;
 use std::path::PathBuf;
+
+/// A cause whose type only its maker knows.
+pub type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// The kind of an error. The HTTP layer maps it to a status in one match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,12 +153,23 @@ pub enum Error {
     /// A part of the request is invalid. The sentence says which, and what would be right.
     #[error("{0}")]
     Parameter(String),
-    /// Another object's state does not allow it. The sentence names both.
-    #[error("{0}")]
-    Conflict(String),
-    /// This is never allowed on this object. The sentence says why.
-    #[error("{0}")]
-    Forbidden(String),
+    /// A part of the request is invalid, as the cause shows.
+    #[error("{what}")]
+    Invalid {
+        /// The part.
+        what: String,
+        /// The cause.
+        source: Cause,
+    },
+    /// The same, if the cause names that part itself.
+    #[error(transparent)]
+    Rejected(Cause),
+    /// The state of this or another object does not allow it.
+    #[error(transparent)]
+    Conflict(#[from] Conflict),
+    /// This is never allowed on this object.
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
     /// There is no such network.
     #[error("network {0} not found")]
     NoSuchNetwork(String),
@@ -159,8 +177,8 @@ pub enum Error {
     #[error(transparent)]
     Network(Box<gantry_network::NetworkError>),
     /// The cluster gave no attachment to one of its networks. This is its answer.
-    #[error("{0}")]
-    Attachment(String),
+    #[error(transparent)]
+    Attachment(Cause),
     /// The image store failed.
     #[error(transparent)]
     Images(Box<gantry_images::Error>),
@@ -171,11 +189,11 @@ pub enum Error {
         act: String,
         /// The cause.
         #[source]
-        source: Box<dyn std::error::Error + Send + Sync>,
+        source: Cause,
     },
-    /// The engine does not support this.
-    #[error("{0}")]
-    NotImplemented(String),
+    /// The log driver keeps nothing on this node.
+    #[error("configured logging driver does not support reading")]
+    UnreadableLog,
     /// The container's process could not be started. The exit code is 126, 127 or 128.
     #[error("failed to create task for container: {0}")]
     Start(Failure),
@@ -261,9 +279,11 @@ impl Error {
             Self::Subpath { source, .. } if source.kind() == std::io::ErrorKind::NotFound => {
                 ErrorKind::InvalidParameter
             }
-            Self::Ambiguous(_) | Self::Parameter(_) | Self::SubpathEscapes { .. } => {
-                ErrorKind::InvalidParameter
-            }
+            Self::Ambiguous(_)
+            | Self::Parameter(_)
+            | Self::Invalid { .. }
+            | Self::Rejected(_)
+            | Self::SubpathEscapes { .. } => ErrorKind::InvalidParameter,
             Self::NameInUse { .. }
             | Self::NotRunning(_)
             | Self::Paused(..)
@@ -274,7 +294,7 @@ impl Error {
             | Self::Conflict(_) => ErrorKind::Conflict,
             Self::Already(..) => ErrorKind::NotModified,
             Self::Forbidden(_) => ErrorKind::Forbidden,
-            Self::NotImplemented(_) => ErrorKind::NotImplemented,
+            Self::UnreadableLog => ErrorKind::NotImplemented,
             Self::Start(failure) | Self::ExecStart(failure) if is_clients_fault(failure) => {
                 ErrorKind::InvalidParameter
             }
@@ -340,4 +360,14 @@ pub(crate) fn io(act: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std
 /// Shorthand for an invalid parameter.
 pub(crate) fn parameter(text: impl Into<String>) -> Error {
     Error::Parameter(text.into())
+}
+
+/// Says which part of a request a cause is about.
+pub(crate) fn invalid(what: impl Into<String>, source: impl Into<Cause>) -> Error {
+    Error::Invalid { what: what.into(), source: source.into() }
+}
+
+/// Makes an error the fault of the request, whatever its own kind is.
+pub(crate) fn rejected(source: impl Into<Cause>) -> Error {
+    Error::Rejected(source.into())
 }

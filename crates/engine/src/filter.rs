@@ -1,6 +1,6 @@
 //! Docker's filters for lists of containers and volumes, as pure functions.
 
-use crate::error::{Result, parameter};
+use crate::error::{Result, invalid, parameter, rejected};
 use crate::request::{Filters, VolumeView};
 use crate::view::{ContainerView, HealthStatus};
 use gantry_model::container::ContainerStatus;
@@ -190,12 +190,10 @@ pub(crate) fn until(filters: &Filters, now: Timestamp) -> Result<Option<Timestam
     if let Ok(seconds) = text.parse::<i64>() {
         return Timestamp::from_second(seconds)
             .map(Some)
-            .map_err(|error| parameter(format!("invalid until filter '{text}': {error}")));
+            .map_err(|error| invalid(format!("invalid until filter '{text}'"), error));
     }
-    let age = gantry_model::duration::parse(text).map_err(|error| parameter(error.to_string()))?;
-    now.checked_sub(age)
-        .map(Some)
-        .map_err(|error| parameter(format!("invalid until filter '{text}': {error}")))
+    let age = gantry_model::duration::parse(text).map_err(rejected)?;
+    now.checked_sub(age).map(Some).map_err(|error| invalid(format!("invalid until filter '{text}'"), error))
 }
 
 /// Whether a volume matches `name`, `driver` and `label`. The caller passes whether it is in use, for

@@ -6,7 +6,7 @@
 
 use crate::container::Container;
 use crate::directory::Directory;
-use crate::error::{Error, Result};
+use crate::error::{Conflict, Result};
 use crate::record::Record;
 use gantry_model::container::{Link, NetworkMode, Port};
 use gantry_model::overlay::{IpFamily, Transport};
@@ -37,11 +37,12 @@ impl Directory {
     pub fn check_links(&self, record: &Record) -> Result<()> {
         match self.linked(record).into_iter().find(|(child, _)| child.run().is_none()) {
             None => Ok(()),
-            Some((child, alias)) => Err(Error::Conflict(format!(
-                "Cannot link to a non running container: /{} AS /{}/{alias}",
-                child.name(),
-                record.name
-            ))),
+            Some((child, alias)) => Err(Conflict::LinkStopped {
+                child: child.name(),
+                parent: record.name.clone(),
+                alias: alias.to_string(),
+            }
+            .into()),
         }
     }
 

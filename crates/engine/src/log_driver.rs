@@ -2,7 +2,7 @@
 //! it to a receiver (`gantry_logging`), and keep the same kind of file as a cache for `docker logs`.
 
 use crate::config::EngineConfig;
-use crate::error::{Result, parameter};
+use crate::error::{Result, invalid, parameter, rejected};
 use crate::record::{LogChoice, Record};
 use gantry_logging::Origin;
 use gantry_model::container::Log;
@@ -70,7 +70,7 @@ fn read(log: &Log, defaults: &EngineConfig) -> Result<(LogChoice, Vec<String>)> 
         return Ok((LogChoice::None, Vec::new()));
     }
     if is_forwarded(log) {
-        gantry_logging::check(&log.driver, &log.options).map_err(|error| parameter(error.to_string()))?;
+        gantry_logging::check(&log.driver, &log.options).map_err(rejected)?;
         let cache = file(&log.options, CACHE, defaults)?;
         let is_disabled = switch(&log.options, "cache-disabled")?.unwrap_or(false);
         return Ok((if is_disabled { LogChoice::None } else { cache }, Vec::new()));
@@ -84,7 +84,7 @@ fn read(log: &Log, defaults: &EngineConfig) -> Result<(LogChoice, Vec<String>)> 
         return Err(parameter(format!("unknown log opt '{key}' for {} log driver", log.driver)));
     }
     let origin = Origin { options: log.options.clone(), ..Origin::default() };
-    origin.attributes().map_err(|error| parameter(error.to_string()))?;
+    origin.attributes().map_err(rejected)?;
     Ok((file(&log.options, "", defaults)?, warnings(&log.options)))
 }
 
@@ -122,7 +122,7 @@ fn file(options: &Options, prefix: &str, defaults: &EngineConfig) -> Result<LogC
         None => defaults.default_log_max_size,
         Some("-1") => 0,
         Some(text) => gantry_model::size::parse(text)
-            .map_err(|error| parameter(format!("invalid log opt {prefix}max-size: {error}")))?,
+            .map_err(|error| invalid(format!("invalid log opt {prefix}max-size"), error))?,
     };
     let max_file = match options.get(&format!("{prefix}max-file")) {
         None => defaults.default_log_max_file,

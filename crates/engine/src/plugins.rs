@@ -14,7 +14,7 @@ mod folder;
 mod process;
 
 use crate::context::{Context, blocking, random_id};
-use crate::error::{Error, Result, parameter};
+use crate::error::{Conflict, Error, Result, parameter, rejected};
 use crate::events::Event;
 use folder::{Draft, Folder, Record};
 use gantry_images::{PluginOffer, PluginPackage, ProgressSink};
@@ -66,10 +66,6 @@ impl std::fmt::Debug for ManagedPlugins {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn invalid(error: gantry_plugin::config::Invalid) -> Error {
-    parameter(error.to_string())
 }
 
 impl Entry {
@@ -157,12 +153,12 @@ impl ManagedPlugins {
         let (draft, config) = blocking("creating a plugin", move || {
             let complete = |given: &[u8], layer: gantry_model::digest::Digest| {
                 let rootfs = Layers { r#type: "layers".to_owned(), diff_ids: vec![layer.to_string()] };
-                let config = Config { rootfs: Some(rootfs), ..Config::parse(given).map_err(invalid)? };
+                let config = Config { rootfs: Some(rootfs), ..Config::parse(given).map_err(rejected)? };
                 let act = "write the configuration of a plugin".to_owned();
                 serde_json::to_vec(&config).map_err(|source| Error::Document { act, source })
             };
             let config = draft.package.create(archive, complete)?;
-            Ok((draft, Config::parse(&config).map_err(invalid)?))
+            Ok((draft, Config::parse(&config).map_err(rejected)?))
         })
         .await?;
         self.add(name, String::new(), config, draft, "create").await
@@ -181,8 +177,8 @@ impl ManagedPlugins {
     }
 
     async fn download(&self, source: &PluginSource, progress: &dyn ProgressSink) -> Result<(Draft, Config)> {
-        let config = Config::parse(&source.offer.config).map_err(invalid)?;
-        config.check_granted(&source.granted).map_err(invalid)?;
+        let config = Config::parse(&source.offer.config).map_err(rejected)?;
+        config.check_granted(&source.granted).map_err(rejected)?;
         let draft = Draft::new(&self.context)?;
         source.offer.download(&draft.package, progress).await?;
         Ok((draft, config))
@@ -269,7 +265,7 @@ impl ManagedPlugins {
         self.change(reference, |_, entry| async move {
             let _alone = disabled(&entry, "set").await?;
             let Installed { mut settings, config, .. } = entry.record().plugin;
-            assignments.iter().try_for_each(|it| settings.set(&config, it)).map_err(invalid)?;
+            assignments.iter().try_for_each(|it| settings.set(&config, it)).map_err(rejected)?;
             entry.save(|record| record.plugin.settings = settings).await.map(drop)
         })
         .await
@@ -300,10 +296,7 @@ impl ManagedPlugins {
         self.change(reference, |this, entry| async move {
             let mut state = entry.state.lock().await;
             if !matches!(*state, State::Enabled(_)) {
-                return Err(Error::Conflict(format!(
-                    "plugin {} is already disabled",
-                    entry.record().plugin.name
-                )));
+                return Err(Conflict::PluginDisabled(entry.record().plugin.name).into());
             }
             let record = entry.save(|record| record.plugin.enabled = false).await?;
             this.stop(&record.plugin.name, std::mem::replace(&mut *state, State::Disabled)).await;
@@ -355,19 +348,17 @@ impl ManagedPlugins {
 }
 
 fn taken(name: &str) -> Error {
-    Error::Conflict(format!("plugin {name} already exists"))
+    Conflict::PluginExists(name.to_owned()).into()
 }
 
 /// The lock of a plug-in that is disabled.
-async fn disabled<'a>(entry: &'a Entry, act: &str) -> Result<tokio::sync::MutexGuard<'a, State>> {
+async fn disabled<'a>(entry: &'a Entry, act: &'static str) -> Result<tokio::sync::MutexGuard<'a, State>> {
     let state = entry.state.lock().await;
     let name = entry.record().plugin.name;
     match (&*state, act) {
         (State::Disabled, _) => Ok(state),
         (State::Removed, _) => Err(gantry_plugin::Error::NotFound(name).into()),
-        (State::Enabled(_), "enable") => Err(Error::Conflict(format!("plugin {name} is already enabled"))),
-        (State::Enabled(_), _) => {
-            Err(Error::Conflict(format!("{act} plugin {name}: it is enabled; disable it first")))
-        }
+        (State::Enabled(_), "enable") => Err(Conflict::PluginEnabled(name).into()),
+        (State::Enabled(_), _) => Err(Conflict::PluginInService { act, name }.into()),
     }
 }

@@ -1,7 +1,7 @@
 //! A task names images, volumes and containers, and its node finds them later. If its maker may use only things with certain
 //! labels, the request carries their keys. So the node refuses what is somebody else's, whoever has the name by then.
 
-use crate::error::{Error, Result};
+use crate::error::{Conflict, Error, Result};
 use std::collections::BTreeMap;
 
 /// A label of a request, with keys of its other labels between commas. The volume, or the containers that a container names,
@@ -16,13 +16,13 @@ fn keys<'l>(own: &'l Labels, label: &str) -> impl Iterator<Item = &'l str> {
     own.get(label).into_iter().flat_map(|keys| keys.split(',')).filter(|key| !key.is_empty())
 }
 
-fn refusal(kind: &str, name: &str, key: &str, own: &Labels) -> Error {
+fn refusal(kind: &'static str, name: &str, key: &str, own: &Labels) -> Error {
     let value = own.get(key).map_or("", String::as_str);
-    Error::Conflict(format!("{kind} {name} belongs to somebody else: it lacks the label {key}={value}"))
+    Conflict::SomebodyElses { kind, name: name.to_owned(), label: format!("{key}={value}") }.into()
 }
 
 /// Refuses a thing whose labels differ from those of a request.
-pub(crate) fn check(kind: &str, name: &str, other: &Labels, own: &Labels) -> Result<()> {
+pub(crate) fn check(kind: &'static str, name: &str, other: &Labels, own: &Labels) -> Result<()> {
     keys(own, LABEL_SAME)
         .find(|key| other.get(*key) != own.get(*key))
         .map_or(Ok(()), |key| Err(refusal(kind, name, key, own)))

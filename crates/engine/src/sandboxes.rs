@@ -4,7 +4,7 @@
 //! several containers, and outlives them and the engine.
 
 use crate::context::{Context, blocking};
-use crate::error::{Error, Result};
+use crate::error::{Cause, Conflict, Error, Result};
 use crate::record::{SandboxRecord, Table};
 use futures_util::future::BoxFuture;
 use gantry_model::endpoint::{Endpoint, EndpointSpec};
@@ -25,7 +25,7 @@ pub trait NetworkSource: Send + Sync + 'static {
         container: &'a ContainerId,
         names: Vec<String>,
         wanted: &'a EndpointSpec,
-    ) -> BoxFuture<'a, std::result::Result<Option<Given>, String>>;
+    ) -> BoxFuture<'a, std::result::Result<Option<Given>, Cause>>;
 
     /// Changes the names of an attached container.
     fn rename<'a>(
@@ -33,7 +33,7 @@ pub trait NetworkSource: Send + Sync + 'static {
         network_id: &'a str,
         container: &'a ContainerId,
         names: Vec<String>,
-    ) -> BoxFuture<'a, std::result::Result<(), String>>;
+    ) -> BoxFuture<'a, std::result::Result<(), Cause>>;
 
     /// Returns the attachment.
     fn detach<'a>(&'a self, network_id: &'a str, container: &'a ContainerId) -> BoxFuture<'a, ()>;
@@ -105,7 +105,7 @@ impl Sandboxes {
         {
             let mut standing = self.standing();
             if standing.contains_key(&record.id) {
-                return Err(Error::Conflict(format!("sandbox {} exists already", record.id)));
+                return Err(Conflict::SandboxExists(record.id).into());
             }
             standing.insert(record.id.clone(), Standing { name: spec.name.clone(), users: BTreeSet::new() });
         }
@@ -143,7 +143,9 @@ impl Sandboxes {
             let mut standing = self.standing();
             let sandbox = standing.get(id).ok_or_else(|| Error::NoSuchSandbox(id.to_owned()))?;
             if let Some(user) = sandbox.users.first() {
-                return Err(Error::Conflict(format!("remove sandbox {id}: container {user} runs in it")));
+                return Err(
+                    Conflict::SandboxInUse { sandbox: id.to_owned(), container: user.to_string() }.into()
+                );
             }
             // From now on, no container can join.
             standing.remove(id)

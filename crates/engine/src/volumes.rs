@@ -20,7 +20,7 @@ pub use driver::{Found, VolumeDriver};
 pub use shared::Gathered;
 
 use crate::context::{Context, blocking, random_id};
-use crate::error::{Error, Result, parameter};
+use crate::error::{Conflict, Error, Result, rejected};
 use crate::events::Event;
 use crate::filter;
 use crate::folders::tree_size;
@@ -158,7 +158,7 @@ impl Volumes {
             return Ok(());
         };
         if let Some(name) = request.name.as_deref().filter(|name| !name.is_empty()) {
-            check_volume_name(name).map_err(|error| parameter(error.to_string()))?;
+            check_volume_name(name).map_err(rejected)?;
         }
         driver.check(&request.options)
     }
@@ -451,12 +451,11 @@ async fn volume_size(volume: &VolumeView) -> Result<u64> {
 
 /// Refuses a request for a volume that exists with another driver or other options.
 fn check_agrees(known: &VolumeRecord, request: &VolumeRequest) -> Result<()> {
-    let conflict = |what: &str| Error::Conflict(format!("create {}: conflict: {what}", known.name));
     if !request.driver.is_empty() && request.driver != known.driver {
-        return Err(conflict(&format!("volume already exists with driver {}", known.driver)));
+        return Err(Conflict::VolumeDriver { name: known.name.clone(), driver: known.driver.clone() }.into());
     }
     if !request.options.is_empty() && request.options != known.options {
-        return Err(conflict("volume already exists but specified options are different"));
+        return Err(Conflict::VolumeOptions(known.name.clone()).into());
     }
     Ok(())
 }

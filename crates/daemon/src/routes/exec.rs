@@ -12,6 +12,7 @@ use axum::routing::{get, post};
 use bytes::Bytes;
 use gantry_api::container::IdResponse;
 use gantry_api::exec::{ExecCreateBody, ExecInspect, ExecProcess, ExecStartBody};
+use gantry_engine::error::Conflict;
 use gantry_engine::{ExecSpec, ExecStart, ExecView};
 use gantry_rights::{Act, Kind, Verb};
 use http::{HeaderMap, StatusCode};
@@ -71,7 +72,9 @@ async fn start(
     let started = match daemon.engine.processes.start(&id, how).await {
         // Compose starts an exec by attaching to it, and then once more. It takes an error for a failure of the
         // command. Docker's answer is the output that says so.
-        Err(gantry_engine::Error::Conflict(refusal)) if !body.detach && !takes_over => {
+        Err(gantry_engine::Error::Conflict(refusal @ Conflict::ExecStarted { .. }))
+            if !body.detach && !takes_over =>
+        {
             let output = futures_util::stream::iter([Ok(Bytes::from(format!("{refusal}\r\n")))]);
             return Ok(stream::chunks(stream::RAW, output));
         }

@@ -7,7 +7,7 @@
 use super::Containers;
 use crate::container::Container;
 use crate::context::blocking;
-use crate::error::{Error, Result, io, parameter};
+use crate::error::{Error, Forbidden, Result, invalid, io, parameter};
 use crate::request::PathStat;
 use crate::rootfs::{self, Access, Place};
 use gantry_images::layer::Decoder;
@@ -109,7 +109,7 @@ impl Containers {
                 let _ = free.send(());
             }
             if !place.writable {
-                return Err(Error::Forbidden("container rootfs is marked read-only".to_owned()));
+                return Err(Forbidden::ReadOnlyRoot.into());
             }
             let target = folder_at(&place, &path, &reference)?;
             let user = if own { user_of(&owner)? } else { None };
@@ -124,7 +124,7 @@ impl Containers {
         let fed = feeding.await;
         unpacked?;
         if let Ok(Err(error)) = fed {
-            return Err(parameter(format!("the archive could not be read to its end: {error}")));
+            return Err(invalid("the archive could not be read to its end", error));
         }
         self.directory.event(&container, "extract-to-dir", &[]);
         Ok(())
@@ -376,7 +376,7 @@ fn unpack_into(
     let mut source = BufReader::with_capacity(PIECE, decoder);
     let mut reader = TarReader::new(&mut source);
     let refused = |error: gantry_images::unpack::UnpackError| {
-        parameter(format!("unpack into {}: {}", Path::new(path).display(), crate::error::whole(&error)))
+        invalid(format!("unpack into {}", Path::new(path).display()), error)
     };
     let options = Options {
         limits: Limits::default(),

@@ -9,7 +9,7 @@ use crate::container::Container;
 use crate::container::state::Step;
 use crate::context::blocking;
 use crate::devices;
-use crate::error::{Error, Result, parameter};
+use crate::error::{Conflict, Error, Result, parameter, rejected};
 use crate::monitor;
 use crate::record::Record;
 use crate::request::UpdateRequest;
@@ -288,7 +288,7 @@ impl Containers {
             match container.status() {
                 ContainerStatus::Running => {}
                 ContainerStatus::Paused => {
-                    return Err(Error::Conflict(format!("Container {} is already paused", container.id)));
+                    return Err(Conflict::AlreadyPaused(container.id.clone()).into());
                 }
                 _ => return Err(Error::NotRunning(container.id.to_string())),
             }
@@ -305,7 +305,7 @@ impl Containers {
         self.whole(reference, |this: Self, container: Arc<Container>| async move {
             let _operation = container.operation.lock().await;
             if container.status() != ContainerStatus::Paused {
-                return Err(Error::Conflict(format!("Container {} is not paused", container.id)));
+                return Err(Conflict::NotPaused(container.id.clone()).into());
             }
             if this.is_held(container.id.as_str()) {
                 return Err(super::refused("unpause", &container, "it is moving to another node"));
@@ -332,7 +332,7 @@ impl Containers {
         if name.trim_start_matches('/').is_empty() {
             return Err(parameter("Neither old nor new names may be empty"));
         }
-        let name = check_name(name).map_err(|error| parameter(error.to_string()))?.to_owned();
+        let name = check_name(name).map_err(rejected)?.to_owned();
         let _operation = container.operation.lock().await;
         // Nobody would free the name of a container that was removed meanwhile.
         if container.life.borrow().removed {
@@ -369,10 +369,7 @@ impl Containers {
         self.check_cgroups(&changed.spec.resources)?;
         if let Some(policy) = update.restart {
             if changed.spec.auto_remove && policy != RestartPolicy::No {
-                return Err(Error::Conflict(
-                    "Restart policy cannot be updated because AutoRemove is enabled for the container"
-                        .to_owned(),
-                ));
+                return Err(Conflict::RestartWithAutoRemove.into());
             }
             changed.spec.restart = policy;
         }

@@ -7,7 +7,7 @@ use crate::cdi::Devices;
 use crate::config::EngineConfig;
 use crate::container::Container;
 use crate::context::{blocking, random_id};
-use crate::error::{Error, Result, io, parameter};
+use crate::error::{Error, Result, io, parameter, rejected};
 use crate::log_driver;
 use crate::record::{Record, Rootfs};
 use crate::request::{CreateRequest, Created, InjectedFile};
@@ -191,8 +191,7 @@ impl Containers {
             _ => image_error(error),
         })?;
         if let Some(wanted) = platform.filter(|p| !p.is_empty()) {
-            let wanted: Platform =
-                wanted.parse().map_err(|error| parameter(format!("invalid platform {wanted:?}: {error}")))?;
+            let wanted: Platform = Platform::parse(wanted).map_err(rejected)?;
             let id = images.for_platform(name, &wanted).map_err(|error| match error {
                 gantry_images::Error::OtherPlatform { found, .. } => Error::NoSuchImage(format!(
                     "{name}: it was found but does not provide the specified platform ({wanted}); it is for {found}"
@@ -270,7 +269,7 @@ impl Containers {
     /// after "not found" on create, clients would pull the image.
     pub(super) fn named_in_request(&self, reference: &str) -> Result<Arc<Container>> {
         self.directory.find(reference).map_err(|error| match error {
-            Error::NoSuchContainer(_) => Error::Parameter(error.to_string()),
+            Error::NoSuchContainer(_) => rejected(error),
             other => other,
         })
     }
@@ -288,7 +287,7 @@ impl Containers {
 
     fn choose_name(&self, asked: Option<&str>, id: &ContainerId) -> Result<String> {
         if let Some(asked) = asked.filter(|name| !name.is_empty()) {
-            let name = check_name(asked).map_err(|error| parameter(error.to_string()))?;
+            let name = check_name(asked).map_err(rejected)?;
             self.directory.take_name(name, id.as_str())?;
             return Ok(name.to_owned());
         }

@@ -6,7 +6,7 @@ use super::create::check;
 use super::endpoints::{self, memberships, place_links};
 use super::{Containers, mounts};
 use crate::config::EngineConfig;
-use crate::error::{Error, Result, io};
+use crate::error::{Conflict, Error, Result, io};
 use crate::log_driver;
 use crate::record::Record;
 use crate::request::{Created, ImportRequest};
@@ -50,7 +50,7 @@ impl Containers {
     async fn import_whole(&self, mut request: ImportRequest, log: Log) -> Result<Created> {
         Self::check_import(&request, &self.context.config)?;
         if self.directory.find(request.id.as_str()).is_ok() {
-            return Err(Error::Conflict(format!("container {} exists already", request.id)));
+            return Err(Conflict::ContainerExists(request.id).into());
         }
         let (upper, mut warnings) = (request.upper.take(), Vec::new());
         let record = self.imported(request, &mut warnings)?;

@@ -3,7 +3,7 @@
 
 use super::Containers;
 use crate::container::Container;
-use crate::error::{Error, Result, parameter};
+use crate::error::{Error, Result, invalid, parameter};
 use crate::links;
 use gantry_model::container::{NetworkMode, Spec};
 use std::collections::BTreeMap;
@@ -18,9 +18,10 @@ impl Containers {
             return Ok(());
         }
         for link in &mut spec.links {
-            let child = self.directory.find(&link.container).map_err(|error| {
-                parameter(format!("could not get container for {}: {}", link.container, error.whole()))
-            })?;
+            let child = self
+                .directory
+                .find(&link.container)
+                .map_err(|error| invalid(format!("could not get container for {}", link.container), error))?;
             if !child.record().networks.contains_key(BRIDGE) {
                 return Err(parameter(format!(
                     "Cannot link to /{}, as it does not belong to the default network",

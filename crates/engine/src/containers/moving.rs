@@ -9,7 +9,7 @@ use crate::config::RuntimeKind;
 use crate::container::Container;
 use crate::container::state::Step;
 use crate::context::blocking;
-use crate::error::{Error, Result, io, whole};
+use crate::error::{Conflict, Error, Result, io, whole};
 use crate::record::Record;
 use gantry_images::pack::pack;
 use gantry_images::tarball::TarReader;
@@ -65,10 +65,7 @@ impl Containers {
             check_room(&upper)?;
             let mut command = Command::new(&criu);
             command.arg("check").stdin(Stdio::null());
-            run(command, CHECK).map_err(|why| {
-                let hint = "install one that knows this kernel, or name it with `gantry daemon --criu`";
-                Error::Conflict(format!("{} does not work here ({hint}): {why}", criu.display()))
-            })
+            Ok(run(command, CHECK).map_err(|said| Conflict::CriuUnusable { criu, said })?)
         })
         .await
     }
@@ -162,7 +159,7 @@ impl Containers {
         command.stdin(self.lock_held(record.id.as_str())?);
         // The log that it names goes with the images.
         let without_log = |why: String| why.rsplit_once(" (see ").map_or(&*why, |(why, _)| why).to_owned();
-        run(command, limit).map_err(without_log).map_err(Error::Conflict)?;
+        run(command, limit).map_err(without_log).map_err(|said| Conflict::Checkpoint { said })?;
         let layer = images.join(LAYER);
         let file = File::create_new(&layer).map_err(io("create", &layer))?;
         write_archive(&record.rootfs.upper, Timed { file: &file, deadline }, Whiteouts::Overlay)?;
@@ -297,7 +294,7 @@ impl Containers {
     fn lock_held(&self, id: &str) -> Result<File> {
         let path = self.held_file(id);
         let file = File::open(&path).map_err(io("open", &path))?;
-        let busy = |error| Error::Conflict(format!("criu is still at work in container {id}: {error}"));
+        let busy = |source| Conflict::CriuAtWork { container: id.to_owned(), source }.into();
         file.try_lock().map(|()| file).map_err(busy)
     }
 
@@ -337,10 +334,7 @@ fn check_room(upper: &Path) -> Result<()> {
     let disk = rustix::fs::statvfs(upper).map_err(|error| io("look at", upper)(error.into()))?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     if size > free / 4 {
-        let (size, free) = (size >> 20, free >> 20);
-        return Err(Error::Conflict(format!(
-            "the container has written files of {size} MiB, holes included: a move needs four times that, and {free} MiB are free"
-        )));
+        return Err(Conflict::NoRoomToMove { size, free }.into());
     }
     Ok(())
 }

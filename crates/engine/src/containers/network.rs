@@ -4,7 +4,7 @@
 use super::Containers;
 use super::endpoints::*;
 use crate::container::Container;
-use crate::error::{Error, Result, io, parameter};
+use crate::error::{Conflict, Error, Forbidden, Result, io, parameter};
 use crate::events::Event;
 use crate::record::Record;
 use crate::sandboxes::Given;
@@ -39,10 +39,11 @@ impl Containers {
             NetworkMode::Container(other) => {
                 let other = self.directory.find(other)?;
                 let Some(run) = other.run() else {
-                    return Err(Error::Conflict(format!(
-                        "cannot join network of a non running container: {}",
-                        other.id
-                    )));
+                    return Err(Conflict::JoinStopped {
+                        what: "network".to_owned(),
+                        other: other.id.clone(),
+                    }
+                    .into());
                 };
                 let netns = PathBuf::from(format!("/proc/{}/ns/net", run.pid));
                 return Ok(Network { netns: Some(netns), texts: None });
@@ -196,6 +197,7 @@ impl Containers {
         for membership in record.networks.values().filter(|one| self.is_foreign(&record, one)) {
             let names = foreign_names(&record, &membership.wanted);
             if let Err(error) = source.rename(&membership.network_id, &record.id, names).await {
+                let error = gantry_model::error::chain(&*error);
                 tracing::warn!(container = record.id.short(), error, "rename in a network of the cluster");
             }
         }
@@ -279,19 +281,13 @@ impl Containers {
         let record = container.record().clone();
         let apart = record.spec.network == NetworkMode::Host || is_shared(&record.spec.network);
         if apart || record.networks.contains_key("none") {
-            return Err(Error::Forbidden(
-                "container sharing network namespace with another container or host cannot be connected to any other network"
-                    .to_owned(),
-            ));
+            return Err(Forbidden::SharedNetwork.into());
         }
         check_is_alone(&record)?;
         let (name, network_id) =
             self.sandboxes.network(network).unwrap_or_else(|| (network.to_owned(), String::new()));
         if name == "none" {
-            return Err(Error::Forbidden(
-                "container cannot be connected to multiple networks with one of the networks in private (none) mode"
-                    .to_owned(),
-            ));
+            return Err(Forbidden::NoneWithOthers.into());
         }
         let membership = Membership { network_id, wanted, endpoint: None };
         check(&name, &membership)?;
@@ -302,10 +298,10 @@ impl Containers {
         }
         // A container that does not run may change its settings for this network.
         if record.networks.contains_key(&name) && container.run().is_some() {
-            return Err(Error::Forbidden(format!(
-                "endpoint with name {} already exists in network {name}",
-                record.name
-            )));
+            return Err(Error::Network(Box::new(gantry_network::NetworkError::AlreadyConnected {
+                container: record.name.clone(),
+                network: name,
+            })));
         }
         let given = self.attach_foreign(&container, &record, &name, membership.clone()).await?;
         let membership = Membership { network_id: given.network_id.clone(), ..membership };
@@ -347,15 +343,14 @@ impl Containers {
                 .map(|(name, one)| (name.clone(), one.clone()))
         };
         let Some((name, membership)) = found else {
-            return Err(Error::Forbidden(format!(
-                "container {} is not connected to network {network}",
-                container.id
-            )));
+            return Err(Forbidden::NotConnected {
+                container: container.id.clone(),
+                network: network.to_owned(),
+            }
+            .into());
         };
         if name == "host" {
-            return Err(Error::Forbidden(
-                "container cannot be disconnected from host network or connected to host network".to_owned(),
-            ));
+            return Err(Forbidden::HostNetwork.into());
         }
         if container.run().is_some()
             && let Some(endpoint) = &membership.endpoint
@@ -398,10 +393,7 @@ impl Containers {
 /// Refuses to change networks that the next container expects as they are.
 fn check_is_alone(record: &Record) -> Result<()> {
     match record.spec.berth {
-        Some(_) => Err(Error::Forbidden(format!(
-            "container {} passes its networks on with its listening sockets: update its service instead",
-            record.name
-        ))),
+        Some(_) => Err(Forbidden::SharedBerth(record.name.clone()).into()),
         None => Ok(()),
     }
 }

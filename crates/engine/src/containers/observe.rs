@@ -4,7 +4,7 @@ use super::image_config::run_config;
 use super::{Containers, image_error, merge, ps};
 use crate::context::blocking;
 use crate::devices;
-use crate::error::{Error, Result, parameter};
+use crate::error::{Conflict, Error, Result, rejected};
 use crate::request::{Change, ChangeKind, CommitRequest, Flow, ProcessList};
 use crate::stats::{self, BlkioEntry, CpuStats, MemoryStats, Stats};
 use gantry_images::create::{LayerSource, NewImage, NewLayer, apply_changes};
@@ -19,10 +19,7 @@ impl Containers {
     pub async fn top(&self, reference: &str, arguments: &str) -> Result<ProcessList> {
         let container = self.directory.find(reference)?;
         if container.status() == ContainerStatus::Restarting {
-            return Err(Error::Conflict(format!(
-                "Container {} is restarting, wait until the container is running",
-                container.id
-            )));
+            return Err(Conflict::Restarting(container.id.clone()).into());
         }
         if container.run().is_none() {
             return Err(Error::NotRunning(container.id.to_string()));
@@ -98,12 +95,11 @@ impl Containers {
             let given = request.program.clone().map(|given| merge::merge(given, &record.spec.program));
             let program = given.transpose()?.unwrap_or_else(|| record.spec.program.clone());
             let mut config = run_config(&program);
-            apply_changes(&mut config, &request.changes)
-                .map_err(|error| parameter(gantry_model::error::chain(&error)))?;
+            apply_changes(&mut config, &request.changes).map_err(rejected)?;
             let name = request
                 .reference
                 .as_deref()
-                .map(|name| Reference::parse(name).map_err(|error| parameter(error.to_string())))
+                .map(|name| Reference::parse(name).map_err(rejected))
                 .transpose()?;
             let layer = NewLayer {
                 source: LayerSource::Container(container.id.to_string()),

@@ -1,7 +1,7 @@
 //! The things that a new container names must be its maker's (see [`crate::same`]).
 
 use super::Containers;
-use crate::error::{Error, Result};
+use crate::error::{Conflict, Result, rejected};
 use crate::same::{LABEL_SAME, check, check_image};
 use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
 
@@ -25,10 +25,7 @@ impl Containers {
             check("container", &record.name, &record.spec.program.labels, own)?;
             // It may have parts of the host.
             if !record.spec.program.labels.contains_key(LABEL_SAME) {
-                return Err(Error::Conflict(format!(
-                    "container {} is an administrator's, so it shares nothing with this one",
-                    record.name
-                )));
+                return Err(Conflict::Administrators(record.name.clone()).into());
             }
             *name = other.id.to_string();
         }
@@ -40,7 +37,7 @@ impl Containers {
         }
         for mount in &mut spec.mounts {
             if let MountSource::Image { name, id, .. } = &mut mount.source {
-                let image = self.image_for(name, None).map_err(|error| Error::Parameter(error.whole()))?;
+                let image = self.image_for(name, None).map_err(rejected)?;
                 check_image(name, &image.program.labels, own)?;
                 *id = image.id;
             }

@@ -7,7 +7,7 @@ use super::network::Network;
 use crate::container::Container;
 use crate::devices;
 use crate::directory::host_name;
-use crate::error::{Error, Result, io};
+use crate::error::{Conflict, Error, Result, io};
 use crate::record::Record;
 use crate::rootfs;
 use crate::spec::{Share, Surroundings};
@@ -84,11 +84,9 @@ impl Containers {
     fn joined(&self, kind: &str, other: &str) -> Result<Share> {
         let other = self.directory.find(other)?;
         let Some(run) = other.run() else {
-            return Err(Error::Conflict(format!(
-                "cannot join {} of a non running container: {}",
-                kind.to_ascii_uppercase(),
-                other.id
-            )));
+            return Err(
+                Conflict::JoinStopped { what: kind.to_ascii_uppercase(), other: other.id.clone() }.into()
+            );
         };
         Ok(Share::Path(PathBuf::from(format!("/proc/{}/ns/{kind}", run.pid))))
     }
@@ -102,10 +100,7 @@ impl Containers {
                 let other = self.directory.find(other)?;
                 let folder = self.context.container_folder(&other.id).join("shm");
                 if !folder.exists() {
-                    return Err(Error::Conflict(format!(
-                        "cannot join IPC of container {}: non-shareable IPC: start it with --ipc shareable",
-                        other.id
-                    )));
+                    return Err(Conflict::PrivateIpc(other.id.clone()).into());
                 }
                 (share, Some(folder))
             }

@@ -2,7 +2,7 @@
 
 use super::{Containers, create, endpoints, merge, mounts};
 use crate::context::blocking;
-use crate::error::{Result, parameter, whole};
+use crate::error::{Result, invalid, parameter};
 use crate::request::CreateRequest;
 use crate::{apparmor, devices, log_driver, quota, spec};
 use gantry_linux::mount::{Detached, MountError};
@@ -67,7 +67,7 @@ fn try_sysctls(settings: &BTreeMap<String, String>) -> Result<()> {
         }
         match sysctl::write(&tried, value) {
             Err(sysctl::Error::Access { source, .. }) => {
-                Err(parameter(format!("invalid value {value:?} of sysctl '{name}': {source}")))
+                Err(invalid(format!("invalid value {value:?} of sysctl '{name}'"), source))
             }
             _ => Ok(()),
         }
@@ -88,7 +88,7 @@ fn try_tmpfs(mount: &ContainerMount) -> Result<()> {
     let options = mount_options::parse(options, false);
     match Detached::new("tmpfs", None, &options.for_file_system().collect::<Vec<_>>(), 0) {
         Err(error @ MountError::Option { .. }) => {
-            Err(parameter(format!("tmpfs at {}: {}", mount.destination, whole(&error))))
+            Err(invalid(format!("tmpfs at {}", mount.destination), error))
         }
         _ => Ok(()),
     }

@@ -6,7 +6,7 @@
 use super::Containers;
 use crate::config::RuntimeKind;
 use crate::container::Container;
-use crate::error::{Error, Result, io, parameter};
+use crate::error::{Conflict, Result, io, parameter};
 use crate::ids::{self, Shift};
 use crate::record::Record;
 use crate::spec::{self, Surroundings};
@@ -135,14 +135,13 @@ impl Containers {
 
     fn users_of(&self, reference: &str) -> Result<Users> {
         let other = self.directory.find(reference)?;
-        let ended =
-            || Error::Conflict(format!("cannot join namespaces of a non running container: {}", other.id));
+        let ended = || Conflict::JoinStopped { what: "namespaces".to_owned(), other: other.id.clone() };
         let run = other.run().ok_or_else(ended)?;
         let opened = namespace::of_process(run.pid, Namespaces::USER)
             .and_then(|namespace| Ok((namespace, Shift::of_process(run.pid)?)));
         // Otherwise the pid may be that of another process.
         if run.has_ended() {
-            return Err(ended());
+            return Err(ended().into());
         }
         match opened.map_err(io("open the user namespace of", other.id.short()))? {
             (namespace, Some(shift)) => Ok(Users { shift, namespace }),

@@ -3,7 +3,7 @@
 use super::Processes;
 use super::logs::{self, End, Log};
 use crate::container::{Container, Life};
-use crate::error::{Error, Result, io};
+use crate::error::{Conflict, Error, Result, io};
 
 use crate::monitor::{Client, ClientOptions, DEFAULT_DETACH_KEYS, Ends, Joining};
 use crate::record::LogChoice;
@@ -28,10 +28,7 @@ impl Processes {
                 return Err(Error::Paused(container.id.short().to_owned(), "attach"));
             }
             ContainerStatus::Restarting if options.stream => {
-                return Err(Error::Conflict(format!(
-                    "Container {} is restarting, wait until the container is running",
-                    container.id
-                )));
+                return Err(Conflict::Restarting(container.id.clone()).into());
             }
             _ => {}
         }

@@ -5,7 +5,7 @@ use super::Processes;
 use super::early::{self, Early};
 use crate::container::Container;
 use crate::context::{blocking, random_id};
-use crate::error::{Error, Result, io, parameter};
+use crate::error::{Conflict, Error, Result, io, parameter};
 use crate::monitor::{self, Client, ClientOptions, DEFAULT_DETACH_KEYS, Ends, Joining};
 use crate::request::{Attachment, ExecSpec, ExecStart, ExecView, Flow, Frame, StdStream};
 use crate::run::{self, Launched, read_exit};
@@ -137,10 +137,7 @@ impl Processes {
         match container.status() {
             ContainerStatus::Running => Ok(()),
             ContainerStatus::Paused => Err(Error::Paused(container.id.to_string(), "exec")),
-            ContainerStatus::Restarting => Err(Error::Conflict(format!(
-                "Container {} is restarting, wait until the container is running",
-                container.id
-            ))),
+            ContainerStatus::Restarting => Err(Conflict::Restarting(container.id.clone()).into()),
             _ => Err(Error::NotRunning(container.id.to_string())),
         }
     }
@@ -158,8 +155,11 @@ impl Processes {
         {
             let mut state = exec.state();
             if state.started {
-                let what = if state.exit_code.is_some() { "has already run" } else { "is already running" };
-                return Err(Error::Conflict(format!("exec command {} {what}", exec.id)));
+                return Err(Conflict::ExecStarted {
+                    exec: exec.id.clone(),
+                    has_ended: state.exit_code.is_some(),
+                }
+                .into());
             }
             state.started = true;
         }
@@ -455,7 +455,7 @@ impl Processes {
             let state = exec.state();
             state.run.as_ref().map(|run| run.dir.clone())
         };
-        let dir: PathBuf = dir.ok_or_else(|| Error::Conflict(format!("exec {} is not running", exec.id)))?;
+        let dir: PathBuf = dir.ok_or_else(|| Conflict::ExecNotRunning(exec.id.clone()))?;
         monitor::resize(&dir, rows, columns).await.map_err(io("resize the terminal through", &dir))
     }
 

@@ -73,9 +73,7 @@ impl Processes {
             Some(origin) => Store::of(&origin, &self.context.config.plugins).await?,
             None => None,
         };
-        let unreadable =
-            || Error::NotImplemented("configured logging driver does not support reading".to_owned());
-        let store = store.ok_or_else(unreadable)?;
+        let store = store.ok_or(Error::UnreadableLog)?;
         let LogOptions { since, until, tail, .. } = options;
         let is_open = until.is_none_or(|until| until > Timestamp::now());
         let follow = options.follow && is_open && container.run().is_some();

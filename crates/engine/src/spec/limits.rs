@@ -1,6 +1,6 @@
 //! Resource limits: checks Docker's numbers, and converts them to those of an OCI configuration.
 
-use crate::error::{Result, parameter};
+use crate::error::{Result, invalid, parameter};
 use gantry_model::container::{Resources, ThrottleDevice, Ulimit};
 use gantry_runtime::oci;
 use rustix::fs::FileType;
@@ -280,7 +280,7 @@ fn block_io(r: &Resources) -> Result<Option<oci::BlockIo>> {
 /// Major and minor number of a device node on the host.
 fn device_number(path: &str, wanted: FileType) -> Result<(i64, i64)> {
     let stat = rustix::fs::stat(path)
-        .map_err(|error| parameter(format!("error gathering device information of {path:?}: {error}")))?;
+        .map_err(|error| invalid(format!("error gathering device information of {path:?}"), error))?;
     if FileType::from_raw_mode(stat.st_mode) != wanted {
         return Err(parameter(format!("{path:?} is not a block device")));
     }

@@ -1,6 +1,6 @@
 //! A container's rights: its capabilities and its system call filter.
 
-use crate::error::{Result, parameter};
+use crate::error::{Result, invalid, parameter};
 use gantry_linux::capability::CapSet;
 use gantry_model::container::{Seccomp, Security, SecurityOptions};
 use gantry_runtime::oci::{self, SeccompAction, SyscallArg, SyscallRule, defaults, docker_seccomp};
@@ -155,8 +155,8 @@ const ARCH: (&str, &str) = ("amd64", "SCMP_ARCH_X86_64");
 const ARCH: (&str, &str) = ("arm64", "SCMP_ARCH_AARCH64");
 
 fn profile_from_json(json: &str, capabilities: &[String]) -> Result<oci::Seccomp> {
-    let profile: Profile = serde_json::from_str(json)
-        .map_err(|error| parameter(format!("Decoding seccomp profile failed: {error}")))?;
+    let profile: Profile =
+        serde_json::from_str(json).map_err(|error| invalid("Decoding seccomp profile failed", error))?;
     let mut architectures = profile.architectures;
     for map in profile.arch_map.into_iter().filter(|map| map.architecture == ARCH.1) {
         architectures.push(map.architecture);

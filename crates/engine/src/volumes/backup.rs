@@ -10,7 +10,7 @@
 
 use super::{LOCAL, Volumes, local, to_its_end};
 use crate::context::{blocking, random_id};
-use crate::error::{Error, Result, io, parameter, whole};
+use crate::error::{Cause, Conflict, Result, invalid, io, rejected, whole};
 use crate::request::{VolumeRequest, VolumeView};
 use futures_util::{StreamExt, stream};
 use gantry_images::tarball::TarReader;
@@ -131,21 +131,18 @@ impl Volumes {
 
     /// Refuses a volume whose content can't be exchanged in one step, or must not be.
     pub fn check_restore(&self, name: &str, occupied: Occupied) -> Result<()> {
-        check_volume_name(name).map_err(|error| parameter(error.to_string()))?;
+        check_volume_name(name).map_err(rejected)?;
         let Some(record) = self.known(name) else { return Ok(()) };
-        let refused = |why: &str| Err(Error::Conflict(format!("restore volume {name}: {why}")));
         if let Some(users) = self.users().remove(name) {
-            let users: Vec<&str> = users.iter().map(|id| id.get(..12).unwrap_or(id)).collect();
-            return refused(&format!("containers use it, remove them first: {}", users.join(", ")));
+            let users = users.iter().map(|id| id.get(..12).unwrap_or(id).to_owned()).collect();
+            return Err(Conflict::RestoreInUse { volume: name.to_owned(), users }.into());
         }
         if record.driver != LOCAL || !record.options.is_empty() {
-            return refused(
-                "a volume of a plug-in or with options can't be replaced in one step: restore a new one, and copy from that",
-            );
+            return Err(Conflict::RestoreNotLocal(name.to_owned()).into());
         }
         let path = self.path(name);
         if occupied == Occupied::Refuse && !crate::folders::names(&path)?.is_empty() {
-            return refused("it has files; --force replaces them");
+            return Err(Conflict::RestoreOccupied(name.to_owned()).into());
         }
         Ok(())
     }
@@ -185,12 +182,12 @@ fn read_head(backup: &mut impl Read) -> std::io::Result<Head> {
 
 /// Unpacks a backup into a new folder, and waits until the disk has it.
 fn read(mut backup: impl Read, folder: &Path, volume: &str) -> Result<Head> {
-    let damaged = |error: &dyn std::error::Error| {
-        parameter(format!("restore volume {volume}: the backup is damaged or incomplete: {}", whole(error)))
+    let damaged = |error: Cause| {
+        invalid(format!("restore volume {volume}: the backup is damaged or incomplete"), error)
     };
-    let head = read_head(&mut backup).map_err(|error| damaged(&error))?;
+    let head = read_head(&mut backup).map_err(|error| damaged(error.into()))?;
     let known = format::Head { format: head.format }.check(FORMAT);
-    known.map_err(|newer| parameter(format!("restore volume {volume}: {newer}")))?;
+    known.map_err(|newer| invalid(format!("restore volume {volume}"), newer))?;
     std::fs::create_dir_all(folder).map_err(io("create folder", folder))?;
     let decoder = zstd::Decoder::new(backup).map_err(io("begin to unpack into", folder))?;
     let mut tar = BufReader::with_capacity(PIECE, decoder);
@@ -198,17 +195,17 @@ fn read(mut backup: impl Read, folder: &Path, volume: &str) -> Result<Head> {
     let unpacked = unpack(&mut TarReader::new(&mut tar), Root::open(folder)?, &limits, Whiteouts::Literal);
     match unpacked {
         Err(error @ (UnpackError::Refused { .. } | UnpackError::Root(_))) => {
-            return Err(io("restore volume", volume)(std::io::Error::other(whole(&error))));
+            return Err(io("restore volume", volume)(std::io::Error::other(error)));
         }
-        Err(error) => return Err(damaged(&error)),
+        Err(error) => return Err(damaged(error.into())),
         // No frame at all is not an error to zstd.
         Ok(done) if done.entries == 0 => {
-            return Err(damaged(&std::io::Error::from(ErrorKind::UnexpectedEof)));
+            return Err(damaged(std::io::Error::from(ErrorKind::UnexpectedEof).into()));
         }
         Ok(_) => {}
     }
     // The checksum is behind the end of the tar.
-    std::io::copy(&mut tar, &mut std::io::sink()).map_err(|error| damaged(&error))?;
+    std::io::copy(&mut tar, &mut std::io::sink()).map_err(|error| damaged(error.into()))?;
     File::open(folder).and_then(|open| Ok(rustix::fs::syncfs(open)?)).map_err(io("sync", folder))?;
     Ok(head)
 }

@@ -14,7 +14,7 @@
 
 use super::driver::{Found, Options, VolumeDriver};
 use crate::context::Context;
-use crate::error::{Result, io, parameter};
+use crate::error::{Result, invalid, io, parameter};
 use crate::folders::{is_mount_point, names, unmount};
 use gantry_model::container::check_volume_name;
 use gantry_plugin::Place;
@@ -172,7 +172,7 @@ fn size(options: &Options) -> Result<Option<u64>> {
             Err(parameter("the volume option size can't stand beside others; a tmpfs takes o=size=SIZE"))
         }
         Ok(0) => Err(parameter(format!("set {SIZE_IN_WORDS}: it must be more than zero"))),
-        other => other.map(Some).map_err(|error| parameter(format!("set {SIZE_IN_WORDS}: {error}"))),
+        other => other.map(Some).map_err(|error| invalid(format!("set {SIZE_IN_WORDS}"), error)),
     }
 }
 
@@ -236,9 +236,7 @@ fn with_address(kind: &str, option: &str) -> Result<String> {
         Ok(None) => {
             Err(parameter(format!("error resolving {host:?} of volume option {option:?}: no address")))
         }
-        Err(error) => {
-            Err(parameter(format!("error resolving {host:?} of volume option {option:?}: {error}")))
-        }
+        Err(error) => Err(invalid(format!("error resolving {host:?} of volume option {option:?}"), error)),
     }
 }
 

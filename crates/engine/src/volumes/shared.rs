@@ -3,7 +3,7 @@
 //! Removing such a volume removes only the link.
 
 use super::{LOCAL, Volumes};
-use crate::error::{Error, Result, io, parameter};
+use crate::error::{Conflict, Result, io, parameter};
 use crate::request::{VolumeRequest, VolumeView};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
@@ -28,7 +28,7 @@ impl Volumes {
         let name = request.name.clone().ok_or_else(|| parameter("a shared volume needs a name"))?;
         let _alone = self.inner.locks.alone(&name).await;
         if self.known(&name).is_some() {
-            return Err(Error::Conflict(format!("create {name}: conflict: volume already exists")));
+            return Err(Conflict::VolumeExists(name).into());
         }
         // The link comes first, so there is never an empty volume of this name.
         let link = self.driver(LOCAL).path(&name);

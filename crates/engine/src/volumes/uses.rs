@@ -3,7 +3,7 @@
 
 use super::{Users, Volumes, check_agrees, fill, lock, named};
 use crate::context::random_id;
-use crate::error::{ErrorKind, Result, parameter};
+use crate::error::{ErrorKind, Result, rejected};
 use crate::events::Event;
 use crate::record::{Table, VolumeRecord};
 use crate::request::VolumeRequest;
@@ -70,13 +70,13 @@ impl Volumes {
                 labels: labels.clone(),
             };
             // After 404, clients would pull an image.
-            self.check(&mut request).map_err(|error| parameter(error.to_string()))?;
+            self.check(&mut request).map_err(rejected)?;
             *name = named(&request)?;
             let _alone = self.inner.locks.alone(name).await;
             let owner = anonymous.then_some(container);
             let ensured = self.ensure(name.clone(), request, *anonymous, owner).await;
             let record = ensured.map_err(|error| match error.kind() {
-                ErrorKind::NotFound => parameter(error.whole()),
+                ErrorKind::NotFound => rejected(error),
                 _ => error,
             })?;
             driver.clone_from(&record.driver);

@@ -3,6 +3,7 @@
 
 use crate::harness::{self, command, on_node, refused, until};
 use gantry_api::config::{HostConfig, RestartPolicy};
+use gantry_engine::error::Cause;
 use gantry_engine::*;
 use gantry_model::container::{ContainerStatus, StopTimeout};
 use gantry_model::endpoint::EndpointSpec;
@@ -23,7 +24,7 @@ impl NetworkSource for Cluster {
         _container: &'a ContainerId,
         names: Vec<String>,
         _wanted: &'a EndpointSpec,
-    ) -> BoxFuture<'a, std::result::Result<Option<Given>, String>> {
+    ) -> BoxFuture<'a, std::result::Result<Option<Given>, Cause>> {
         Box::pin(async move {
             self.log
                 .lock()
@@ -35,7 +36,7 @@ impl NetworkSource for Cluster {
             let config = IpamConfig { subnet: "10.99.0.0/24".into(), ..IpamConfig::default() };
             let ipam = Ipam { config: vec![config], ..Ipam::default() };
             let spec = NetworkSpec { name: "far".into(), ipam, ..NetworkSpec::default() };
-            let made = self.networks.create(spec).map_err(|error| error.to_string())?;
+            let made = self.networks.create(spec)?;
             Ok(Some(Given { network_id: made.id, addresses: vec!["10.99.0.77".parse().unwrap()] }))
         })
     }
@@ -45,7 +46,7 @@ impl NetworkSource for Cluster {
         network_id: &'a str,
         _container: &'a ContainerId,
         names: Vec<String>,
-    ) -> BoxFuture<'a, std::result::Result<(), String>> {
+    ) -> BoxFuture<'a, std::result::Result<(), Cause>> {
         Box::pin(async move {
             self.log.lock().unwrap().push(format!("rename {} {}", !network_id.is_empty(), names[0]));
             Ok(())
@@ -132,7 +133,7 @@ impl NetworkSource for ById {
         container: &'a ContainerId,
         names: Vec<String>,
         wanted: &'a EndpointSpec,
-    ) -> BoxFuture<'a, std::result::Result<Option<Given>, String>> {
+    ) -> BoxFuture<'a, std::result::Result<Option<Given>, Cause>> {
         self.0.attach("far", container, names, wanted)
     }
 
@@ -141,7 +142,7 @@ impl NetworkSource for ById {
         network_id: &'a str,
         container: &'a ContainerId,
         names: Vec<String>,
-    ) -> BoxFuture<'a, std::result::Result<(), String>> {
+    ) -> BoxFuture<'a, std::result::Result<(), Cause>> {
         self.0.rename(network_id, container, names)
     }
 
