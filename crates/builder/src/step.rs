@@ -2,8 +2,8 @@
 
 mod key;
 
-use key::Key;
 pub(crate) use key::Known;
+use key::{Key, Since};
 
 use crate::bases::blocking;
 use crate::error::{Cause, Result};
@@ -19,7 +19,6 @@ use gantry_dockerfile::{Evaluated, Item, MountKind, Operation, Source, Step};
 use gantry_images::Draft;
 use gantry_images::catalog::{LayerRef, StepRecord};
 use gantry_linux::root::FileTime;
-use gantry_model::digest::Digest;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -127,12 +126,8 @@ async fn make(work: &Work, below: Below<'_>, step: &Step, found: Found, entry: &
     let (draft, key) = match operation {
         Operation::Run(command) => {
             let around = run::Around::of(work, &command, &trees).await?;
-            // The command has its own copy of the host's files now, so later changes do not count. After an earlier one, nobody can
-            // say to which files its result belongs, so nobody may find it.
-            let key = match key.is_still_right(work, &step.operation, &trees).await? {
-                true => key.digest,
-                false => Digest::of(format!("{} {}", key.digest, Timestamp::now()).as_bytes()),
-            };
+            // The command has its own copy of the host's files now, so later changes do not count.
+            let key = key.after(key.since(work, &step.operation, &trees).await);
             let ran = run::run(work, &command, &folders, draft, around, entry).await;
             (ran.map_err(|error| run::explain(error, &below.stage.platform))?, key)
         }
@@ -142,10 +137,10 @@ async fn make(work: &Work, below: Below<'_>, step: &Step, found: Found, entry: &
             let has_own_files = matches!(rewrite, Rewrite::Later(_));
             let write = move || write(&other, (&sources, &fetched), &folders, draft, has_own_files);
             let draft = blocking("copying files", write).await?;
-            if !key.is_still_right(work, &step.operation, &trees).await? {
-                return Err(Cause::Changed.into());
+            match key.since(work, &step.operation, &trees).await {
+                Since::Changed => return Err(Cause::Changed.into()),
+                since => (draft, key.after(since)),
             }
-            (draft, key.digest)
         }
     };
     let (layers, title) = (below.layers.to_vec(), step.title.clone());

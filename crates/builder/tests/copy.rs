@@ -385,4 +385,6 @@ fn a_digest_changes_with_what_is_copied_and_nothing_else() {
         assert_ne!(of(changed, "COPY d /x"), first, "{changed}");
     }
     assert_eq!(of("d/\nd/f =1\nd/e/\nd/x.log =1", "COPY --exclude=*.log d /x"), first);
+    let both = "COPY x/* y/* /d";
+    assert_ne!(of("x/\nx/a/\nx/f =1\ny/", both), of("x/\ny/\ny/f =1\ny/z/", both));
 }

@@ -1,8 +1,8 @@
 //! Digests tell whether a build reads the same files as an earlier one.
 //!
-//! Names, kinds, modes, owners, extended attributes, link targets and content count, times do not. That is BuildKit's rule, too, so
-//! a checkout of the same commit on another machine finds the same results. What the files come from does not count either: a stage
-//! that ran again and made the same files leaves later steps as they are.
+//! Names, kinds, modes, owners, extended attributes, link targets and content count, times do not. So a checkout of the same
+//! commit on another machine finds the same results. Unlike in BuildKit, access lists count, because they are copied.
+//! It does not count where the files come from: a stage that ran again and made the same files leaves later steps as they are.
 
 use super::attributes::Attributes;
 use super::index::{Index, Kind, Record};
@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::sync::Arc;
@@ -37,16 +38,18 @@ pub fn of_copy(copy: &Copy, trees: &BTreeMap<Source, Arc<Tree>>) -> Result<Diges
         for found in matches(tree, selection)? {
             match found.what {
                 Object::File(folder, entry) => {
+                    list.update("file ");
                     add(&mut list, &found.name, &of_entry(&folder, &entry, &mut Vec::new())?, None);
                 }
                 // The folder itself is not copied, so neither its name nor its mode counts.
                 Object::Folder(folder) => {
                     let content = Walk::new(&sieve).content(&folder, &Scope::default())?;
+                    list.update("folder ");
                     list.update(content.unwrap_or(NOTHING).as_bytes());
                 }
             }
         }
-        list.update(NOTHING.as_bytes());
+        list.update("end ");
     }
     Ok(list.finish())
 }
@@ -117,6 +120,11 @@ impl<'a> Walk<'a> {
 
     /// The digest of what is taken of a folder's content; none if that is nothing.
     fn content(&mut self, folder: &Folder, scope: &Scope) -> Result<Option<Digest>> {
+        if self.sieve.is_open()
+            && let Some((index, numbers)) = folder.records()
+        {
+            return Ok(of_records(index, numbers));
+        }
         let mut list = Hasher::default();
         let mut is_empty = true;
         for entry in folder.list()? {
@@ -141,6 +149,21 @@ impl<'a> Walk<'a> {
         }
         Ok((!is_empty).then(|| list.finish()))
     }
+}
+
+/// The same as [`Walk::content`] for a whole folder, without a look at the disk.
+fn of_records(index: &Index, mut numbers: Range<usize>) -> Option<Digest> {
+    let mut list = None;
+    while let Some(number) = numbers.next() {
+        let Some(record) = index.get(number).filter(|record| record.kind != Kind::Nothing) else { continue };
+        let content = (record.kind == Kind::Folder).then(|| {
+            numbers.start += index.count_below(number);
+            of_records(index, number + 1..numbers.start).unwrap_or(NOTHING)
+        });
+        let name = record.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        add(list.get_or_insert_default(), OsStr::from_bytes(name), &record.digest, content.as_ref());
+    }
+    list.map(Hasher::finish)
 }
 
 fn add(list: &mut Hasher, name: &OsStr, object: &Digest, content: Option<&Digest>) {
@@ -224,7 +247,7 @@ pub(crate) fn of_object(kind: FileType, attributes: &Attributes, content: &[u8])
     for number in [kind.as_raw_mode(), mode, uid, gid] {
         text.extend_from_slice(&number.to_le_bytes());
     }
-    for (name, value) in attributes.xattrs.iter().filter(|(name, _)| counts(name)) {
+    for (name, value) in &attributes.xattrs {
         text.extend_from_slice(name.as_bytes());
         text.push(0);
         text.extend_from_slice(&(value.len() as u64).to_le_bytes());
@@ -233,10 +256,4 @@ pub(crate) fn of_object(kind: FileType, attributes: &Attributes, content: &[u8])
     text.push(0);
     text.extend_from_slice(content);
     Digest::of(&text)
-}
-
-/// Whether an extended attribute counts. Labels and access lists depend on the machine.
-fn counts(name: &OsStr) -> bool {
-    let name = name.as_bytes();
-    name == b"security.capability" || !(name.starts_with(b"security.") || name.starts_with(b"system."))
 }

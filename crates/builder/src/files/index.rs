@@ -10,6 +10,7 @@ use gantry_model::build::Kind as Sent;
 use gantry_model::digest::Digest;
 use std::cmp::Ordering;
 use std::io;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -152,15 +153,28 @@ impl Index {
         })
     }
 
+    /// The numbers of all records in a folder, at any depth. The empty path is the context's own folder.
+    pub fn below(&self, folder: &Path) -> Option<Range<usize>> {
+        if folder.as_os_str().is_empty() {
+            return Some(0..self.len());
+        }
+        let number = self.number_of(folder)?;
+        Some(number + 1..number + 1 + self.count_below(number))
+    }
+
     /// The record with this path.
     pub fn find(&self, path: &Path) -> Option<Record<'_>> {
+        self.get(self.number_of(path)?)
+    }
+
+    fn number_of(&self, path: &Path) -> Option<usize> {
         let path = path.as_os_str().as_bytes();
         let (mut from, mut to) = (0, self.len());
         while from < to {
             let middle = from.midpoint(to);
             let record = self.get(middle)?;
             match order(record.path, path) {
-                Ordering::Equal => return Some(record),
+                Ordering::Equal => return Some(middle),
                 Ordering::Less => from = middle + 1,
                 Ordering::Greater => to = middle,
             }

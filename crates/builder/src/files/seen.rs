@@ -6,6 +6,7 @@
 use gantry_model::digest::Digest;
 use rustix::fs::Stat;
 use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -47,6 +48,21 @@ impl Seen {
             known.clear();
         }
         known.insert(self, digest);
+    }
+}
+
+/// The states of all files and folders that a walk has met. Two walks with the same trail show that nothing changed between them.
+/// Two equal digests don't, because a file may have changed and changed back.
+#[derive(Debug, Default)]
+pub(super) struct Trail(Mutex<DefaultHasher>);
+
+impl Trail {
+    pub fn add(&self, stat: &Stat) {
+        Seen::of(stat).hash(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+
+    pub fn sum(&self) -> u64 {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).finish()
     }
 }
 

@@ -11,6 +11,7 @@ pub(crate) use folder::xattrs;
 pub use folder::{Entry, Folder, carries};
 
 use super::index::Index;
+use super::seen::Trail;
 use gantry_dockerfile::ignore::Patterns;
 use gantry_model::digest::Digest;
 use rustix::fs::{FileType, Mode, OFlags};
@@ -80,6 +81,8 @@ struct Rules {
     index: Option<Arc<Index>>,
     /// The files stay as long as this does.
     keeper: Option<Keeper>,
+    /// What was looked at, if the tree is watched.
+    trail: Option<Trail>,
 }
 
 /// Whatever keeps the files of a tree.
@@ -87,7 +90,7 @@ type Keeper = Arc<dyn std::fmt::Debug + Send + Sync>;
 
 impl Rules {
     fn of(origin: Origin) -> Rules {
-        Rules { origin, ignored: Patterns::default(), index: None, keeper: None }
+        Rules { origin, ignored: Patterns::default(), index: None, keeper: None, trail: None }
     }
 }
 
@@ -168,8 +171,24 @@ impl Tree {
     /// The same files without some of them. What was left out before comes back.
     pub fn without(&self, ignored: Patterns) -> Tree {
         let Rules { origin, index, keeper, .. } = self.root.rules();
-        let rules = Rules { origin: *origin, ignored, index: index.clone(), keeper: keeper.clone() };
+        let rules =
+            Rules { origin: *origin, ignored, index: index.clone(), keeper: keeper.clone(), trail: None };
         Tree { root: self.root.with_rules(Arc::new(rules)), identity: None }
+    }
+
+    /// The same tree. If others can change it, it keeps a trail from now on.
+    pub fn watched(&self) -> Tree {
+        if self.origin() != Origin::Foreign {
+            return self.clone();
+        }
+        let (ignored, trail) = (self.root.rules().ignored.clone(), Some(Trail::default()));
+        let rules = Rules { ignored, trail, ..Rules::of(Origin::Foreign) };
+        Tree { root: self.root.with_rules(Arc::new(rules)), identity: None }
+    }
+
+    /// A sum of the inodes and change times of all that was looked at in a watched tree.
+    pub fn trail(&self) -> Option<u64> {
+        self.root.rules().trail.as_ref().map(Trail::sum)
     }
 
     /// To whom the files belong.

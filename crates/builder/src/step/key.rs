@@ -13,11 +13,12 @@ use crate::run;
 use crate::work::Work;
 use gantry_dockerfile::{Copy, Item, Operation};
 use gantry_model::digest::Digest;
+use jiff::Timestamp;
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Changes whenever the same step gives another result than before.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 /// So many digests are remembered. They are a few megabytes.
 const MOST: usize = 20_000;
 
@@ -51,8 +52,22 @@ impl Known {
 /// The key of a step.
 pub(super) struct Key {
     pub digest: Digest,
-    /// What the files say that it reads.
-    files: String,
+    files: Reading,
+}
+
+/// One look at the files that a step reads.
+struct Reading {
+    digests: String,
+    trails: Vec<u64>,
+}
+
+/// What happened to the files of a step after its key was made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Since {
+    Nothing,
+    /// They are as before, but may have been otherwise meanwhile.
+    Touched,
+    Changed,
 }
 
 impl Key {
@@ -75,29 +90,47 @@ impl Key {
             rewrite => format!("\n{rewrite:?}"),
         };
         let text = format!(
-            "{VERSION}\n{}\n{}\n{}\n{around}\n{}\n{files}{rewrite}",
+            "{VERSION}\n{}\n{}\n{}\n{around}\n{}\n{}{rewrite}",
             below.stage.platform,
             layers.join(" "),
             operation.key().unwrap_or_default(),
-            fetched.join("\n")
+            fetched.join("\n"),
+            files.digests
         );
         Ok(Key { digest: work.tenant().turn(Digest::of(text.as_bytes())), files })
     }
 
-    /// Whether the files are still those that the key was made of. Only folders of the host can change.
-    pub async fn is_still_right(&self, work: &Work, operation: &Operation, trees: &Trees) -> Result<bool> {
-        let may_change = trees.values().any(|tree| tree.origin() == Origin::Foreign);
-        // What was there and has gone has changed, too.
-        Ok(!may_change || read(&work.builder, operation, trees).await.is_ok_and(|now| now == self.files))
+    /// Looks at the files again. Only folders of the host can change.
+    pub async fn since(&self, work: &Work, operation: &Operation, trees: &Trees) -> Since {
+        if trees.values().all(|tree| tree.origin() != Origin::Foreign) {
+            return Since::Nothing;
+        }
+        match read(&work.builder, operation, trees).await {
+            Ok(now) if now.digests != self.files.digests => Since::Changed,
+            Ok(now) if now.trails != self.files.trails => Since::Touched,
+            Ok(_) => Since::Nothing,
+            // What was there and has gone has changed, too.
+            Err(_) => Since::Changed,
+        }
+    }
+
+    /// The key under which the result is kept. If nobody can say to which files it belongs, nobody may find it.
+    pub fn after(&self, since: Since) -> Digest {
+        match since {
+            Since::Nothing => self.digest,
+            _ => Digest::of(format!("{} {}", self.digest, Timestamp::now()).as_bytes()),
+        }
     }
 }
 
-/// The digests of all files that an operation reads.
-async fn read(builder: &Builder, operation: &Operation, trees: &Trees) -> Result<String> {
-    let (builder, operation, trees) = (builder.clone(), operation.clone(), trees.clone());
+/// Looks at all files that an operation reads.
+async fn read(builder: &Builder, operation: &Operation, trees: &Trees) -> Result<Reading> {
+    let trees: Trees =
+        trees.iter().map(|(source, tree)| (source.clone(), Arc::new(tree.watched()))).collect();
+    let (builder, operation) = (builder.clone(), operation.clone());
     let read = move || {
         let known = &builder.inner.known;
-        match &operation {
+        let digests = match &operation {
             Operation::Copy(copy) => {
                 known.of(&selected(copy), &trees, || Ok(digest::of_copy(copy, &trees)?.to_string()))
             }
@@ -105,7 +138,8 @@ async fn read(builder: &Builder, operation: &Operation, trees: &Trees) -> Result
                 known.of(&format!("{:?}", run.mounts), &trees, || run::digest_of_mounts(run, &trees))
             }
             Operation::Configure | Operation::MakeFolder { .. } => Ok(String::new()),
-        }
+        }?;
+        Ok(Reading { digests, trails: trees.values().filter_map(|tree| tree.trail()).collect() })
     };
     blocking("comparing files with earlier builds", read).await
 }

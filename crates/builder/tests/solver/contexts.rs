@@ -65,6 +65,15 @@ impl Sender {
     }
 }
 
+/// The digest of a context, which is the same by its index and by the names on the disk.
+fn digest(context: &Context) -> gantry_model::digest::Digest {
+    let by_index = of_path(&context.tree(), "/").unwrap();
+    // Only a tree without patterns is read from its index.
+    let listed = context.without(Patterns::new(["absent"]).unwrap());
+    assert_eq!(of_path(&listed.tree(), "/").unwrap(), by_index);
+    by_index
+}
+
 fn read(context: &Context, path: &str) -> String {
     String::from_utf8(context.tree().read(path, 100).unwrap().unwrap()).unwrap()
 }
@@ -74,7 +83,7 @@ fn only_changes_are_sent_and_an_older_context_stays_as_it_was() {
     let sender = Sender::new();
     let (first, wanted) = sender.send();
     assert_eq!(wanted, ["a/1", "a/deep/2", "a.x", "b/3", "z"]);
-    assert_eq!(of_path(&first.tree(), "/").unwrap(), sender.digest());
+    assert_eq!(digest(&first), sender.digest());
     let (same, wanted) = sender.send();
     assert_eq!((wanted.len(), sender.folders()), (0, 1));
     drop(same);
@@ -83,7 +92,7 @@ fn only_changes_are_sent_and_an_older_context_stays_as_it_was() {
     fs::write(sender.file("a/new"), "new").unwrap();
     let (second, wanted) = sender.send();
     assert_eq!(wanted, ["a/new", "b/3"]);
-    assert_eq!(of_path(&second.tree(), "/").unwrap(), sender.digest());
+    assert_eq!(digest(&second), sender.digest());
     assert_eq!((read(&first, "b/3"), read(&second, "b/3")), ("b/3".to_owned(), "longer".to_owned()));
     assert_eq!(read(&first, "a.x"), "a.x");
     assert_eq!(sender.folders(), 2);
@@ -104,7 +113,7 @@ fn unchanged_folders_move_over_when_nobody_uses_the_older_context() {
     };
     let send = || {
         let (context, _) = sender.send();
-        assert_eq!(of_path(&context.tree(), "/").unwrap(), sender.digest());
+        assert_eq!(digest(&context), sender.digest());
         assert_eq!(read(&context, "a/1"), read(&context, "b/one"));
         context.tree()
     };
@@ -137,7 +146,7 @@ fn a_client_that_goes_away_leaves_the_kept_context_whole() {
     drop(incoming);
     let (context, wanted) = sender.send();
     assert_eq!(wanted, ["z"]);
-    assert_eq!(of_path(&context.tree(), "/").unwrap(), sender.digest());
+    assert_eq!(digest(&context), sender.digest());
 }
 
 #[test]
@@ -162,7 +171,7 @@ fn other_names_of_a_file_change_with_it() {
     let (context, wanted) = sender.send();
     assert_eq!(wanted, ["a/1"]);
     assert_eq!((read(&context, "a/1"), read(&context, "b/one")), ("both".to_owned(), "both".to_owned()));
-    assert_eq!(of_path(&context.tree(), "/").unwrap(), sender.digest());
+    assert_eq!(digest(&context), sender.digest());
 }
 
 #[test]
@@ -233,11 +242,51 @@ fn an_archive_is_a_context_until_it_is_dropped() {
         let tar =
             std::process::Command::new("tar").arg("-C").arg(sender.file("")).args([option, "."]).output();
         let context = sender.contexts.unpack(tar.unwrap().stdout.as_slice()).unwrap();
-        assert_eq!(of_path(&context.tree(), "/").unwrap(), sender.digest());
+        assert_eq!(digest(&context), sender.digest());
     }
     assert_eq!(sender.folders(), 0);
     let garbage: &[u8] = b"this is no archive, but it is long enough to be taken for one".repeat(20).leak();
     assert!(sender.contexts.unpack(garbage).is_err());
     assert_eq!(sender.folders(), 0);
     assert!(Path::new("/etc/passwd").exists());
+}
+
+#[test]
+fn a_change_that_is_taken_back_leaves_a_trail() {
+    let sender = Sender::new();
+    let tree = Tree::of_host(File::open(sender.file("")).unwrap().into(), Patterns::default());
+    let look = |path: &str| {
+        let watched = tree.watched();
+        (of_path(&watched, path).unwrap(), watched.trail().unwrap())
+    };
+    let (changed, other) = (look("/a"), look("/z"));
+    assert_eq!(look("/a"), changed);
+    // The old file still exists, so the new one has another inode.
+    fs::copy(sender.file("a/deep/2"), sender.file("copy")).unwrap();
+    fs::rename(sender.file("copy"), sender.file("a/deep/2")).unwrap();
+    let now = look("/a");
+    assert!(now.0 == changed.0 && now.1 != changed.1);
+    assert_eq!(look("/z"), other);
+}
+
+#[test]
+fn an_access_list_counts() {
+    let sender = Sender::new();
+    // acl(5) in the kernel's form: owner, one user, group, mask, others. The mode is 664 with each user.
+    let allow = |user: u32| {
+        let entry = |(tag, rights, id): (u16, u16, u32)| {
+            [&tag.to_le_bytes()[..], &rights.to_le_bytes(), &id.to_le_bytes()].concat()
+        };
+        let entries = [(1, 6, 0), (2, 6, user), (4, 4, 0), (16, 6, 0), (32, 4, 0)].map(entry);
+        let list = [2u32.to_le_bytes().to_vec(), entries.concat()].concat();
+        rustix::fs::setxattr(
+            sender.file("z"),
+            "system.posix_acl_access",
+            &list,
+            rustix::fs::XattrFlags::empty(),
+        )
+        .unwrap();
+        sender.digest()
+    };
+    assert_ne!(allow(1234), allow(1235));
 }

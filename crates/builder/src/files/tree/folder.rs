@@ -1,6 +1,7 @@
 //! A folder of a tree is open in each layer that has a part of it.
 
 use super::{Origin, Result, Rules, TreeError};
+use crate::files::index::Index;
 use gantry_dockerfile::ignore;
 use gantry_images::unpack::{is_overlay_whiteout, opaque_mark};
 use gantry_linux::root;
@@ -10,6 +11,7 @@ use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
@@ -110,6 +112,7 @@ impl Folder {
             }
             let kind = FileType::from_raw_mode(stat.st_mode);
             let entry = Entry { name: name.to_owned(), kind, inode: stat.st_ino, part };
+            self.note(&stat);
             return Ok(if self.shows(&entry)? { Some(entry) } else { None });
         }
         Ok(None)
@@ -117,6 +120,12 @@ impl Folder {
 
     /// All that is in it, sorted by the bytes of the names.
     pub fn list(&self) -> Result<Vec<Entry>> {
+        // A name that comes and goes shows only in the folder's own time.
+        if self.0.rules.trail.is_some()
+            && let Some(stat) = self.own_stat()?
+        {
+            self.note(&stat);
+        }
         let mut entries = Vec::new();
         for (part, Part { fd, .. }) in self.0.parts.iter().enumerate() {
             self.list_part(part, fd.as_fd(), &mut entries).map_err(self.refused("list", OsStr::new("")))?;
@@ -284,7 +293,13 @@ impl Folder {
     /// Attributes of something in it.
     pub fn stat(&self, entry: &Entry) -> Result<Stat> {
         let stat = rustix::fs::statat(self.holder(entry), &entry.name, AtFlags::SYMLINK_NOFOLLOW);
-        Ok(self.owned(stat.map_err(self.refused("stat", &entry.name))?))
+        Ok(self.owned(stat.inspect(|stat| self.note(stat)).map_err(self.refused("stat", &entry.name))?))
+    }
+
+    fn note(&self, stat: &Stat) {
+        if let Some(trail) = &self.0.rules.trail {
+            trail.add(stat);
+        }
     }
 
     fn owned(&self, mut stat: Stat) -> Stat {
@@ -303,6 +318,12 @@ impl Folder {
     pub(crate) fn known_of(&self, entry: &Entry) -> Option<Digest> {
         self.0.rules.index.as_ref()?;
         self.record(&self.path_of(&entry.name))
+    }
+
+    /// The records of all that is in it, if the tree has an index and leaves nothing out.
+    pub(crate) fn records(&self) -> Option<(&Index, Range<usize>)> {
+        let index = self.0.rules.index.as_deref().filter(|_| self.0.rules.ignored.is_empty())?;
+        Some((index, index.below(self.path().strip_prefix("/").ok()?)?))
     }
 
     fn record(&self, path: &Path) -> Option<Digest> {
