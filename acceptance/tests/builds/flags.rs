@@ -128,6 +128,16 @@ fn questions_are_answered_without_a_build(bench: &Bench) {
         has(&project.build(&docker, "--call outline"), &["LEVEL", "says how much"]);
         has(&project.build(&docker, "--call targets"), &["tools (default)", "makes the tools"]);
     }
+    // Nothing listens at this registry.
+    let project =
+        Project::new(&format!("FROM 127.0.0.1:1/x AS other\nARG OTHER\nFROM {IMAGE} AS own\nARG OWN\n"));
+    for docker in [bench.docker(), bench.gantry()] {
+        has(&project.build(&docker, "--call targets"), &["other", "own (default)"]);
+        let outline = project.build(&docker, "--call outline");
+        assert!(outline.contains("OWN") && !outline.contains("OTHER"), "{outline}");
+        project.build(&docker, "--check --target own");
+        has(&project.try_build(&docker, "--check").err, &["127.0.0.1:1"]);
+    }
 }
 
 fn a_result_goes_to_several_places_or_none(bench: &Bench) {

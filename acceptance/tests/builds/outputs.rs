@@ -217,7 +217,8 @@ fn an_image_is_pushed_to_the_clusters_registry(bench: &Bench) {
     let project = Project::new(&format!("FROM {IMAGE}\nRUN echo pushed >/f\n"));
     for (tag, docker) in [("stock", bench.docker()), ("own", bench.gantry())] {
         let name = format!("{}/shop:{tag}", bench.nodes.registry());
-        project.build(&docker, &format!("--push -t {name}"));
+        let told = project.build(&docker, &format!("--push -t {name}"));
+        assert!(told.contains(&format!("pushing {name}")), "{told}");
         docker.ok(&format!("rmi {name}"));
         assert_eq!(docker.ok(&format!("run --rm {name} cat /f")), "pushed");
     }

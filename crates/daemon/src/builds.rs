@@ -40,11 +40,13 @@ pub use tenants::Tenants;
 use crate::pull::Puller;
 use crate::rights::admission::build::Pass;
 use gantry_builder::error::Cause;
+use gantry_builder::journal::Entry;
 use gantry_builder::{Attestations, Builder, Built, Inputs, Journal, Result};
 use gantry_engine::{Engine, Event};
 use gantry_images::{Pushed, Store};
 use gantry_model::digest::ImageId;
 use gantry_model::reference::Reference;
+use jiff::Timestamp;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -106,6 +108,24 @@ impl Node {
         Ok(Stored { id, others })
     }
 
+    /// The same, with lines of progress in a step.
+    async fn store(
+        &self,
+        pass: &Pass,
+        images: &[Arc<Built>],
+        names: &[Reference],
+        wanted: &Attestations,
+        entry: &Entry,
+    ) -> Result<Stored> {
+        let begun = Timestamp::now();
+        let stored = self.put(pass, images, names, wanted).await?;
+        entry.transfer(&format!("writing image {}", stored.id), 0, 0, begun, true);
+        for name in names {
+            entry.transfer(&format!("naming to {name}"), 0, 0, begun, true);
+        }
+        Ok(stored)
+    }
+
     async fn record(
         &self,
         image: &Arc<Built>,
@@ -134,12 +154,15 @@ impl Node {
         pass: &Pass,
         name: &Reference,
         client: &dyn Inputs,
-        journal: &Journal,
+        (journal, entry): (&Journal, &Entry),
     ) -> Result<Pushed> {
         pass.push(name)?;
+        let (begun, title) = (Timestamp::now(), format!("pushing {name}"));
+        entry.transfer(&title, 0, 0, begun, false);
         let login = client.credentials(name.domain()).await;
         let registries = self.puller.registries();
         let pushed = self.images.push(name, None, login, registries, Arc::new(())).await?;
+        entry.transfer(&title, 0, 0, begun, true);
         if let Some(why) = &pushed.unstated {
             journal.warn(why.clone(), "A registry needs to take OCI artifacts for that.");
         }

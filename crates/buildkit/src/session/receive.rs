@@ -13,6 +13,7 @@ use bytes::Bytes;
 use gantry_model::build::{Entry, Kind};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::collections::{HashMap, VecDeque};
+use std::fmt;
 use std::future::Future;
 use std::io;
 use tonic::metadata::{Ascii, AsciiMetadataValue, MetadataKey, MetadataMap};
@@ -36,6 +37,16 @@ pub struct Selection {
     pub exclude: Vec<String>,
     /// Only these paths and what links on the way lead to; `*` is allowed.
     pub follow: Vec<String>,
+}
+
+/// For people. Different selections have different texts.
+impl fmt::Display for Selection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.directory)?;
+        let lists = [("matching", &self.include), ("without", &self.exclude), ("only", &self.follow)];
+        let mut given = lists.into_iter().filter(|(_, list)| !list.is_empty());
+        given.try_for_each(|(word, list)| write!(f, ", {word} {list:?}"))
+    }
 }
 
 /// What takes a directory in.

@@ -161,8 +161,8 @@ impl gantry_buildkit::Backend for Backend {
         for platform in platforms(options) {
             let request = recipe.request(options, build.order(), &platform).map_err(failed)?;
             if let Some(question) = options.question {
-                let examined = node.builder.examine(request, inputs, journal).await;
-                return Ok(Answer::Report(check::answer(question, &recipe, &examined.map_err(failed)?)));
+                let examined = node.builder.examine(request, inputs, journal);
+                return check::answer(question, &recipe, examined).await.map(Answer::Report).map_err(failed);
             }
             let prepared = node.builder.prepare(request, Arc::clone(&inputs), journal.clone()).await;
             let prepared = prepared.map_err(failed)?;

@@ -4,7 +4,7 @@
 use super::recipe::Recipe;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use gantry_builder::Examined;
+use gantry_builder::{Examined, Result};
 use gantry_buildkit::options::Question;
 use gantry_dockerfile::instruction::{Command, Instruction};
 use gantry_dockerfile::{Lines, MountKind, Operation, excerpt};
@@ -12,15 +12,19 @@ use gantry_model::build::Report;
 use serde_json::{Value, json};
 use std::fmt::Write;
 
-/// The answer to a question.
-pub(super) fn answer(question: Question, recipe: &Recipe, examined: &Examined) -> Report {
+/// The answer to a question. `examined` reads base images, so it is awaited only if the answer depends on them.
+pub(super) async fn answer(
+    question: Question,
+    recipe: &Recipe,
+    examined: impl Future<Output = Result<Examined>>,
+) -> Result<Report> {
     let (document, text, status) = match question {
-        Question::Lint => lint(recipe, examined),
-        Question::Targets => targets(recipe, examined),
-        Question::Outline => outline(recipe, examined),
+        Question::Lint => lint(recipe, &examined.await?),
+        Question::Targets => targets(recipe),
+        Question::Outline => outline(recipe, &examined.await?),
         Question::Questions => questions(),
     };
-    Report { json: document.to_string(), text, status }
+    Ok(Report { json: document.to_string(), text, status })
 }
 
 fn place(lines: Lines) -> Value {
@@ -48,11 +52,11 @@ fn lint(recipe: &Recipe, examined: &Examined) -> (Value, String, u8) {
     (json!({ "warnings": warnings, "sources": [source] }), text, status)
 }
 
-fn targets(recipe: &Recipe, examined: &Examined) -> (Value, String, u8) {
+fn targets(recipe: &Recipe) -> (Value, String, u8) {
     let mut text = String::new();
     let mut targets = Vec::new();
     for (index, stage) in recipe.file.stages.iter().enumerate() {
-        let (name, is_default) = (stage.name().unwrap_or_default(), index == examined.target.index());
+        let (name, is_default) = (stage.name().unwrap_or_default(), index + 1 == recipe.file.stages.len());
         let description = stage.description().unwrap_or_default();
         let _ = writeln!(text, "{name}{}\t{description}", if is_default { " (default)" } else { "" });
         targets.push(json!({

@@ -157,7 +157,7 @@ impl Client {
         let found = self.build.session_with(&selection.directory, &self.options).await;
         let session = found.map_err(|error| of_session(&error))?;
         // What was selected is a part of the key: else each of two selections would take away the other's files.
-        let key = self.pass.tenant().key(&format!("{}\0{:?}", session.shared_key(), selection));
+        let key = self.pass.tenant().key(&format!("{}\0{selection}", session.shared_key()));
         let (contexts, id, reporter) =
             (self.node.builder.contexts().clone(), id.to_owned(), entry.reporter());
         // The files are written by a thread of their own, so that a slow disk delays nobody else.

@@ -13,12 +13,11 @@ use gantry_builder::error::Cause;
 use gantry_builder::journal::Entry;
 use gantry_builder::{Built, CachePlace, Journal, Result};
 use gantry_buildkit::{Build, Exported, Exporter, Failure, Target};
-use gantry_images::Pushed;
 use gantry_images::oci::Descriptor;
 use gantry_images::pack::{Branch, pack_branches};
 use gantry_images::save::in_pieces;
 use gantry_linux::root::Root;
-use gantry_model::digest::{Digest, ImageId};
+use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
@@ -87,10 +86,12 @@ impl Export<'_> {
         match &exporter.target {
             Target::Images { names, push } => {
                 exported.names.clone_from(names);
-                let id = self.store(images, names, entry).await?;
+                let wanted = attest::wanted(self.client.options())?;
+                let id = self.node.store(self.pass, images, names, &wanted, entry).await?.id;
                 (exported.digest, exported.config_digest) = (Some(id.digest()), Some(id.digest()));
                 for name in names.iter().filter(|_| *push) {
-                    exported.digest = Some(self.push(name, entry).await?.digest);
+                    let pushed = self.node.push(self.pass, name, self.client, (&self.journal, entry)).await?;
+                    exported.digest = Some(pushed.digest);
                 }
                 Ok(())
             }
@@ -111,25 +112,6 @@ impl Export<'_> {
                 Ok(())
             }
         }
-    }
-
-    /// Records the image on this node.
-    async fn store(&self, images: &[Arc<Built>], names: &[Reference], entry: &Entry) -> Result<ImageId> {
-        let begun = Timestamp::now();
-        let id = self.node.put(self.pass, images, names, &attest::wanted(self.client.options())?).await?.id;
-        entry.transfer(&format!("writing image {id}"), 0, 0, begun, true);
-        for name in names {
-            entry.transfer(&format!("naming to {name}"), 0, 0, begun, true);
-        }
-        Ok(id)
-    }
-
-    async fn push(&self, name: &Reference, entry: &Entry) -> Result<Pushed> {
-        let (begun, title) = (Timestamp::now(), format!("pushing {name}"));
-        entry.transfer(&title, 0, 0, begun, false);
-        let pushed = self.node.push(self.pass, name, self.client, &self.journal).await?;
-        entry.transfer(&title, 0, 0, begun, true);
-        Ok(pushed)
     }
 
     async fn send_directory(&self, number: u32, images: Vec<(PathBuf, Arc<Built>)>) -> Result<()> {

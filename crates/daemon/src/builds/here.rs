@@ -27,7 +27,6 @@ use gantry_dockerfile::{Demand, excerpt};
 use gantry_engine::BoxFuture;
 use gantry_images::RegistryAuth;
 use gantry_model::reference::Reference;
-use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -183,19 +182,18 @@ async fn run(recipe: &Recipe, inputs: &Arc<Here>, names: &[Reference], journal: 
     for platform in platforms(options) {
         let request = recipe.request(options, &order, &platform)?;
         if let Some(question) = options.question {
-            let examined = node.builder.examine(request, Arc::clone(inputs) as _, journal).await?;
-            return Ok(News::Report(check::answer(question, recipe, &examined)));
+            let examined = node.builder.examine(request, Arc::clone(inputs) as _, journal);
+            return check::answer(question, recipe, examined).await.map(News::Report);
         }
         let prepared = node.builder.prepare(request, Arc::clone(inputs) as _, journal.clone()).await?;
         images.push(Arc::new(prepared.run().await?));
     }
     let entry = journal.begin("exporting to image", "");
-    let stored = node.put(&inputs.pass, &images, names, &attest::wanted(options)?).await?;
+    let stored = node.store(&inputs.pass, &images, names, &attest::wanted(options)?, &entry).await?;
     let (id, others) = (stored.id.to_string(), stored.others.iter().map(ToString::to_string).collect());
-    entry.transfer(&format!("writing image {id}"), 0, 0, Timestamp::now(), true);
     let mut pushed = None;
     for name in names.iter().filter(|name| inputs.order.pushes(&name.to_string())) {
-        let done = node.push(&inputs.pass, name, &**inputs, &journal).await?;
+        let done = node.push(&inputs.pass, name, &**inputs, (&journal, &entry)).await?;
         pushed = Some(done.digest.to_string());
     }
     entry.done(Ok(()))?;

@@ -5,7 +5,7 @@ use super::{attest, exchange};
 use gantry_builder::error::Cause;
 use gantry_builder::files::tree::Tree;
 use gantry_builder::{Error, Fresh, NamedImage, Request, Result, Surroundings};
-use gantry_buildkit::options::{CacheUse, Context, Network, Options};
+use gantry_buildkit::options::{CacheUse, Context, Network, Options, Question};
 use gantry_buildkit::{Exporter, Failure, Order};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Dockerfile, Scope};
@@ -66,7 +66,11 @@ impl Recipe {
             target_platform: platform.clone(),
             shows_platform: options.platforms.len() > 1,
             contexts: options.contexts.keys().cloned().collect(),
-            scope: if options.question.is_some() { Scope::All } else { Scope::Target },
+            // A check without a target is about the whole file.
+            scope: match (options.question, &options.target) {
+                (Some(Question::Lint), None) => Scope::All,
+                _ => Scope::Target,
+            },
             ignored: self.ignored.clone(),
         };
         // Clients name another front end this way, too.
