@@ -86,8 +86,24 @@ fn unpack(archive: &File, folder: &Path) -> Result<()> {
 /// An archive of files.
 struct Files<'a>(Builder<&'a mut dyn Write>);
 
+impl Files<'_> {
+    /// Writes the extended attributes that belong to the next entry.
+    fn put_attributes(&mut self, path: &Path, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
+        let Some(records) = entry.pax_extensions()? else { return Ok(()) };
+        let records: Vec<_> = records.collect();
+        if records.iter().any(io::Result::is_err) {
+            // The crate `tar` ends a record at each line feed.
+            eprintln!("WARNING: an extended attribute of {} has a line feed: not written", path.display());
+        }
+        let named =
+            records.iter().flatten().filter_map(|record| Some((record.key().ok()?, record.value_bytes())));
+        self.0.append_pax_extensions(named.filter(|(key, _)| key.starts_with("SCHILY.xattr.")))
+    }
+}
+
 impl Target for Files<'_> {
     fn put(&mut self, path: &Path, link: Option<&Path>, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
+        self.put_attributes(path, entry)?;
         let mut header = Header::new_gnu();
         let from = entry.header();
         header.set_entry_type(from.entry_type());
@@ -226,5 +242,20 @@ mod tests {
         let entries = archive.entries().unwrap().map(|entry| entry.unwrap());
         let names: Vec<String> = entries.map(|entry| entry.path().unwrap().display().to_string()).collect();
         assert_eq!(names, ["c", "c/d", "a", "b"]);
+    }
+
+    #[test]
+    fn extended_attributes_stay_with_their_file() {
+        let mut layer = Builder::new(Vec::new());
+        layer.append_pax_extensions([("SCHILY.xattr.user.k", b"v".as_slice())]).unwrap();
+        let layer = [layer.get_ref().clone(), tarball(&[("a", "1")])].concat();
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(&image(&[layer])).unwrap();
+        let mut bytes = Vec::new();
+        merge(&file, &mut Files(Builder::new(&mut bytes))).unwrap();
+        let mut archive = tar::Archive::new(bytes.as_slice());
+        let mut entry = archive.entries().unwrap().next().unwrap().unwrap();
+        let record = entry.pax_extensions().unwrap().unwrap().next().unwrap().unwrap();
+        assert_eq!((record.key(), record.value()), (Ok("SCHILY.xattr.user.k"), Ok("v")));
     }
 }
