@@ -109,8 +109,7 @@ fn a_subpath_may_go_up_within_its_volume() {
     let daemon = TestDaemon::start("fields-subpath");
     daemon.import_busybox();
     for (subpath, status) in [("a/../a", 201), ("a/../..", 400), ("/a", 400)] {
-        let mount =
-            json!({"Type": "volume", "Source": "v", "Target": "/v", "VolumeOptions": {"Subpath": subpath}});
+        let mount = json!({"Type": "volume", "Source": "data", "Target": "/v", "VolumeOptions": {"Subpath": subpath}});
         let body = json!({"Image": "busybox", "Cmd": ["true"], "HostConfig": {"Mounts": [mount]}});
         let answer = daemon.call("POST", "/containers/create", &body.to_string());
         assert_eq!(answer.status, status, "{subpath}: {}", answer.body);
