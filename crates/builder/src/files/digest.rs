@@ -8,7 +8,7 @@ use super::attributes::Attributes;
 use super::index::{Index, Kind, Record};
 use super::seen::Seen;
 use super::selection::{Object, Scope, Sieve, Verdict, matches};
-use super::tree::{End, Entry, Folder, Origin, Tree, TreeError, xattrs};
+use super::tree::{DEEPEST, End, Entry, Folder, Origin, Tree, TreeError, xattrs};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Copy, Item, Source};
 use gantry_images::hasher::Hasher;
@@ -123,7 +123,7 @@ impl<'a> Walk<'a> {
         if self.sieve.is_open()
             && let Some((index, numbers)) = folder.records()
         {
-            return Ok(of_records(index, numbers));
+            return of_records(index, numbers, 0);
         }
         let mut list = Hasher::default();
         let mut is_empty = true;
@@ -152,18 +152,24 @@ impl<'a> Walk<'a> {
 }
 
 /// The same as [`Walk::content`] for a whole folder, without a look at the disk.
-fn of_records(index: &Index, mut numbers: Range<usize>) -> Option<Digest> {
+fn of_records(index: &Index, mut numbers: Range<usize>, depth: usize) -> Result<Option<Digest>> {
     let mut list = None;
     while let Some(number) = numbers.next() {
         let Some(record) = index.get(number).filter(|record| record.kind != Kind::Nothing) else { continue };
-        let content = (record.kind == Kind::Folder).then(|| {
-            numbers.start += index.count_below(number);
-            of_records(index, number + 1..numbers.start).unwrap_or(NOTHING)
-        });
+        let content = match record.kind {
+            Kind::Folder if depth == DEEPEST => {
+                return Err(TreeError::TooDeep(OsStr::from_bytes(record.path).into()));
+            }
+            Kind::Folder => {
+                numbers.start += index.count_below(number);
+                Some(of_records(index, number + 1..numbers.start, depth + 1)?.unwrap_or(NOTHING))
+            }
+            _ => None,
+        };
         let name = record.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         add(list.get_or_insert_default(), OsStr::from_bytes(name), &record.digest, content.as_ref());
     }
-    list.map(Hasher::finish)
+    Ok(list.map(Hasher::finish))
 }
 
 fn add(list: &mut Hasher, name: &OsStr, object: &Digest, content: Option<&Digest>) {

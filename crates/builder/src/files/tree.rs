@@ -7,7 +7,7 @@
 mod folder;
 mod ignored;
 
-pub(crate) use folder::xattrs;
+pub(crate) use folder::{DEEPEST, xattrs};
 pub use folder::{Entry, Folder, carries};
 
 use super::index::Index;
@@ -262,7 +262,7 @@ impl Folder {
             let folder = &folders[folders.len() - 1];
             let found = if missing.is_empty() { folder.look(&name)? } else { None };
             match found {
-                None if folder.depth() + missing.len() > folder::DEEPEST => {
+                None if folder.depth() + missing.len() > DEEPEST => {
                     return Err(TreeError::TooDeep(
                         folder.path_of(&missing.first().cloned().unwrap_or(name)),
                     ));

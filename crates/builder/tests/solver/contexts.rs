@@ -290,3 +290,11 @@ fn an_access_list_counts() {
     };
     assert_ne!(allow(1234), allow(1235));
 }
+
+#[test]
+fn folders_in_folders_have_a_limit() {
+    let sender = Sender::new();
+    fs::create_dir_all(sender.file(&"d/".repeat(300))).unwrap();
+    let refusal = of_path(&sender.send().0.tree(), "/").unwrap_err().to_string();
+    assert!(refusal.ends_with("too many folders in each other"), "{refusal}");
+}
