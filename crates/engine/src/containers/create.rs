@@ -191,7 +191,7 @@ impl Containers {
             _ => image_error(error),
         })?;
         if let Some(wanted) = platform.filter(|p| !p.is_empty()) {
-            let wanted: Platform = Platform::parse(wanted).map_err(rejected)?;
+            let wanted = Platform::parse(wanted).map_err(rejected)?;
             let id = images.for_platform(name, &wanted).map_err(|error| match error {
                 gantry_images::Error::OtherPlatform { found, .. } => Error::NoSuchImage(format!(
                     "{name}: it was found but does not provide the specified platform ({wanted}); it is for {found}"

@@ -298,10 +298,11 @@ impl Containers {
         }
         // A container that does not run may change its settings for this network.
         if record.networks.contains_key(&name) && container.run().is_some() {
-            return Err(Error::Network(Box::new(gantry_network::NetworkError::AlreadyConnected {
+            let twice = gantry_network::NetworkError::AlreadyConnected {
                 container: record.name.clone(),
                 network: name,
-            })));
+            };
+            return Err(crate::sandboxes::error(twice));
         }
         let given = self.attach_foreign(&container, &record, &name, membership.clone()).await?;
         let membership = Membership { network_id: given.network_id.clone(), ..membership };
