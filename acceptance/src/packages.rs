@@ -5,6 +5,10 @@ use crate::wait;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
+
+/// Time limit for making a package. A Debian system with a dozen servers takes over five minutes beside two other suites.
+const LONGEST: Duration = Duration::from_secs(20 * 60);
 
 /// The file or folder of this name in the suites' folder (`CARGO_TARGET_TMPDIR`). The command makes it if it is missing.
 pub fn once(folder: &str, name: &str, make: impl FnOnce(&Path) -> Command) -> PathBuf {
@@ -14,7 +18,7 @@ pub fn once(folder: &str, name: &str, make: impl FnOnce(&Path) -> Command) -> Pa
     if !whole.exists() {
         // An earlier run may have been stopped.
         let _left = std::fs::remove_dir_all(&half);
-        printed(&mut make(&half));
+        printed_within(&mut make(&half), LONGEST);
         std::fs::rename(&half, &whole).unwrap_or_else(|e| panic!("rename {}: {e}", half.display()));
     }
     whole
@@ -30,7 +34,12 @@ pub fn turn(kept: &Path) -> File {
 
 /// What a command prints, which must succeed.
 pub fn printed(command: &mut Command) -> String {
-    let output = wait::output(command).unwrap_or_else(|e| panic!("start {command:?}: {e}"));
+    printed_within(command, wait::LONGEST)
+}
+
+fn printed_within(command: &mut Command, limit: Duration) -> String {
+    let output = gantry_linux::process::output_within(command, limit);
+    let output = output.unwrap_or_else(|e| panic!("run {command:?}: {e}"));
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
 }
