@@ -42,12 +42,14 @@ pub fn run<F: Fixture>(title: &str, make: impl Fn() -> F, cases: &[Case<F>]) -> 
     let mut fixture = None;
     let mut failed = Vec::new();
     for (at, (name, case)) in chosen.iter().enumerate() {
-        fixture = restored(fixture, &make);
-        let Some(fixture) = &fixture else {
-            println!("test {name} ... FAILED to bring up what it needs");
-            note_failure(title, name, &"what it needs did not come up");
-            failed.extend(chosen[at..].iter().map(|(name, _)| *name));
-            break;
+        let fixture = match restored(fixture.take(), &make) {
+            Ok(restored) => fixture.insert(restored),
+            Err(panic) => {
+                println!("test {name} ... FAILED to bring up what it needs");
+                note_failure(title, "what it needs did not come up", panic.as_ref());
+                failed.extend(chosen[at..].iter().map(|(name, _)| *name));
+                break;
+            }
         };
         let start = Instant::now();
         let outcome = catch_unwind(AssertUnwindSafe(|| case(fixture)));
@@ -96,8 +98,8 @@ fn in_order<F>(mut cases: Vec<Case<F>>) -> Vec<Case<F>> {
 }
 
 /// Returns a fixture in the state that every case expects: the existing one after a reset, or a new one.
-/// `None`: a new one could not be created either.
-fn restored<F: Fixture>(fixture: Option<F>, make: &impl Fn() -> F) -> Option<F> {
+/// The error is the panic with which a new one failed.
+fn restored<F: Fixture>(fixture: Option<F>, make: &impl Fn() -> F) -> std::thread::Result<F> {
     if let Some(fixture) = fixture {
         let start = Instant::now();
         let outcome = catch_unwind(AssertUnwindSafe(|| fixture.restore()));
@@ -107,11 +109,11 @@ fn restored<F: Fixture>(fixture: Option<F>, make: &impl Fn() -> F) -> Option<F> 
                 if took > UNNOTICED {
                     println!("  put right within {:.1} s", took.as_secs_f64());
                 }
-                return Some(fixture);
+                return Ok(fixture);
             }
             Ok(Err(why)) => println!("  begins anew: {why}"),
             Err(_) => println!("  begins anew"),
         }
     }
-    catch_unwind(AssertUnwindSafe(make)).ok()
+    catch_unwind(AssertUnwindSafe(make))
 }
