@@ -67,10 +67,14 @@ fn game_day(nodes: &Nodes) {
     let played = play(nodes, &file);
     println!("{}{}", played.err, played.out);
     assert_eq!((played.code, played.out.matches("PASSED").count()), (0, 2));
-    let slow = report(nodes, 3, "day.slow").expect("a report");
+    let [slow, crash] = ["day.slow", "day.crash"].map(|name| report(nodes, 3, name).expect("a report"));
     let rounds = slow.entries.iter().filter(|entry| matches!(entry.what, Happening::Began { .. })).count();
-    let probe = slow.requests.iter().find(|row| row.subject.starts_with("http://")).expect("the probe");
-    assert!(rounds == 2 && probe.in_rounds.slowest > 0.5 && probe.otherwise.count > 20, "{slow:?}");
+    let [probe, later] = [&slow, &crash].map(|report| {
+        report.requests.iter().find(|row| row.subject.starts_with("http://")).expect("the probe")
+    });
+    assert!(rounds == 2 && probe.in_rounds.count > 10 && probe.otherwise.count > 20, "{slow:?}");
+    // The front door gives a slow task one request at a time. Those few may all come from the probe of the later fault.
+    assert!(probe.in_rounds.slowest.max(later.otherwise.slowest) > 0.5, "{probe:?} {later:?}");
     assert!(
         slow.requests.iter().any(|row| row.subject == "shop at the front door" && row.in_rounds.count > 0),
         "{slow:?}"
