@@ -45,10 +45,10 @@ fn traefik(site: &Site) {
         packages::download(half, &["traefik=3.6.12"])
     });
     let (root, socket) = (site.docker(1), site.socket("proxy", "read,label=team=a"));
-    let flags = "--entrypoints.web.address=:80 --providers.docker.endpoint=unix:///api/docker.sock --providers.providersThrottleDuration=10ms";
+    let flags = "--entrypoints.web.address=:80 --providers.docker.endpoint=unix:///api/docker.sock \
+                 --providers.providersThrottleDuration=10ms --log.level=DEBUG";
     import_program(root, "traefik", &tree.join("bin/traefik"), &format!("exec /program {flags}"));
     let folder = socket.socket().parent().expect("a folder").display();
-    root.ok(&format!("run -d --name proxy --user 1000 -p 8000:80 -v {folder}:/api:ro traefik"));
     let run = |name: &str, team: &str| {
         let labels =
             format!("-l team={team} -l traefik.http.routers.{name}.rule=PathPrefix(`/{name}`) --expose 80");
@@ -59,14 +59,29 @@ fn traefik(site: &Site) {
     };
     let reaches = |name: &str| {
         wait::until(name, SOON, || {
-            wait::that(get(name).contains(&format!("host={name}")), root.try_run(["logs", "proxy"]).out)
+            let answer = get(name);
+            wait::that(answer.contains(&format!("host={name}")), answer)
         });
     };
+    // Traefik lists the containers, and then asks for events. It misses a container that starts in between.
+    let listens = |mark: &str| {
+        wait::until("Traefik follows the events", SOON, || {
+            root.ok(&format!("run --rm -l team=a -l mark={mark} {IMAGE} busybox true"));
+            let log = root.ok("logs proxy");
+            let has_heard = |line: &str| line.contains("Provider event received") && line.contains(mark);
+            wait::that(log.lines().any(has_heard), log.lines().next_back().unwrap_or_default())
+        });
+    };
+    run("early", "a");
+    root.ok(&format!("run -d --name proxy --user 1000 -p 8000:80 -v {folder}:/api:ro traefik"));
+    reaches("early");
+    listens("before-the-restart");
     run("theirs", "b");
     run("first", "a");
     reaches("first");
     site.kill_daemon(1);
     site.start_daemon(1);
+    listens("after-the-restart");
     run("second", "a");
     reaches("second");
     assert!(!get("theirs").contains("host="));
