@@ -4,7 +4,8 @@ mod build;
 
 use build::Build;
 use gantry_dockerfile::ignore::Patterns;
-use gantry_dockerfile::{Rule, Scope};
+use gantry_dockerfile::{Base, Plan, Rule, Scope, parse};
+use gantry_model::platform::Platform;
 
 fn warnings(build: &Build) -> Vec<String> {
     let mut plan = build.plan().unwrap_or_else(|error| panic!("{error} in\n{}", build.file));
@@ -21,6 +22,16 @@ fn check(cases: &[(&str, &[&str])]) {
         build.options.scope = Scope::All;
         assert_eq!(warnings(&build), *expected, "{file}");
     }
+}
+
+#[test]
+fn a_base_for_another_platform_is_named() {
+    let mut plan = Plan::new(parse(b"FROM a").unwrap(), Build::new("").options).unwrap();
+    let base = Base { platform: Some(Platform::new("linux", "arm64", None)), ..Base::default() };
+    plan.provide(plan.target(), base).unwrap();
+    let expected = "InvalidBaseImagePlatform: Base image a was pulled with platform \"linux/arm64\", \
+                    expected \"linux/amd64\" for current build (line 1)";
+    assert_eq!(plan.warnings().iter().map(|warning| warning.short()).collect::<Vec<_>>(), [expected]);
 }
 
 #[test]
