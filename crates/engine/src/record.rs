@@ -105,6 +105,11 @@ impl Record {
         self.spec.berth.as_ref().map_or(self.id.as_str(), |berth| &berth.id)
     }
 
+    /// Whether it is a transient process, which is a builder's step. Only those have no name.
+    pub fn is_transient(&self) -> bool {
+        self.name.is_empty()
+    }
+
     /// The host name inside: the requested one, or the short id.
     pub fn hostname(&self) -> String {
         if self.spec.hostname.is_empty() { self.id.short().to_owned() } else { self.spec.hostname.clone() }

@@ -143,12 +143,12 @@ impl Containers {
         let image = images.resolve(&record.image_id).map_err(gone)?;
         let rootfs = images.prepare_rootfs(record.id.as_str(), &image).map_err(gone)?;
         let rootfs = Rootfs { lower: rootfs.lower, upper: rootfs.upper, work: rootfs.work };
-        self.with_places(rootfs)
+        self.with_places(rootfs, places::User::Container)
     }
 
     /// Adds the layer with mount points above the image's layers. Blocks.
-    pub(super) fn with_places(&self, mut rootfs: Rootfs) -> Result<Rootfs> {
-        let places = places::layer(&self.context.config.data_dir.join("places"), &rootfs.lower)?;
+    pub(super) fn with_places(&self, mut rootfs: Rootfs, user: places::User) -> Result<Rootfs> {
+        let places = places::layer(&self.context.config.data_dir.join("places"), &rootfs.lower, user)?;
         rootfs.lower.insert(0, places);
         Ok(rootfs)
     }

@@ -1,5 +1,6 @@
 //! A layer between the image and the container's own changes. It contains the mount points that every
-//! container needs, and `/.dockerenv`.
+//! container needs, and `/.dockerenv`. The step of a build gets less, because it may read and write the
+//! image's own `/etc/hostname` and `/etc/mtab`.
 //!
 //! The image may have anything at these paths. If `/etc/resolv.conf` is a link into `/run`, a file that is
 //! mounted on it would end up at the link's target, and disappear as soon as something is mounted on `/run`.
@@ -12,19 +13,28 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 const FOLDERS: [&str; 6] = ["dev", "dev/pts", "dev/shm", "proc", "sys", "etc"];
-const FILES: [&str; 5] = [".dockerenv", "dev/console", "etc/hostname", "etc/hosts", "etc/resolv.conf"];
+const FILES: [&str; 3] = ["dev/console", "etc/hosts", "etc/resolv.conf"];
+const CONTAINER_FILES: [&str; 2] = [".dockerenv", "etc/hostname"];
+
+/// What runs on the layer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum User {
+    Container,
+    /// A transient process.
+    Step,
+}
 
 /// Returns the layer for an image with these layers, and creates it if necessary. overlayfs shows the
 /// attributes of the topmost `/etc`, so there is one layer for each combination of attributes.
-pub(crate) fn layer(folder: &Path, image: &[PathBuf]) -> Result<PathBuf> {
+pub(crate) fn layer(folder: &Path, image: &[PathBuf], user: User) -> Result<PathBuf> {
     let etc = image.iter().find_map(|layer| layer.join("etc").symlink_metadata().ok());
     if etc.as_ref().is_some_and(fs::Metadata::is_symlink) {
-        return whole(folder, "etc-is-a-link", |half| fs::remove_dir_all(half.join("etc")));
+        return whole(folder, "etc-is-a-link", user, |half| fs::remove_dir_all(half.join("etc")));
     }
     let (mode, uid, gid) = etc
         .filter(fs::Metadata::is_dir)
         .map_or((0o755, 0, 0), |etc| (etc.mode() & 0o7777, etc.uid(), etc.gid()));
-    whole(folder, &format!("{mode:o}-{uid}-{gid}"), |half| {
+    whole(folder, &format!("{mode:o}-{uid}-{gid}"), user, |half| {
         let etc = half.join("etc");
         std::os::unix::fs::chown(&etc, Some(uid), Some(gid))?;
         fs::set_permissions(&etc, Permissions::from_mode(mode))
@@ -32,15 +42,20 @@ pub(crate) fn layer(folder: &Path, image: &[PathBuf]) -> Result<PathBuf> {
 }
 
 /// Returns the layer with this name. `finish` adapts a new one.
-fn whole(folder: &Path, name: &str, finish: impl Fn(&Path) -> std::io::Result<()>) -> Result<PathBuf> {
-    let layer = folder.join(name);
+fn whole(
+    folder: &Path,
+    name: &str,
+    user: User,
+    finish: impl Fn(&Path) -> std::io::Result<()>,
+) -> Result<PathBuf> {
+    let layer = folder.join(if user == User::Step { format!("step-{name}") } else { name.to_owned() });
     if layer.exists() {
         return Ok(layer);
     }
     // The layer appears in one step, because another container may be created at the same time, and this
     // process may die at any point.
     let half = folder.join(format!("half-{}", crate::context::random_id()?));
-    make(&half).and_then(|()| finish(&half)).map_err(io("make", &half))?;
+    make(&half, user).and_then(|()| finish(&half)).map_err(io("make", &half))?;
     match fs::rename(&half, &layer) {
         Err(_) if layer.exists() => fs::remove_dir_all(&half).map_err(io("remove", &half))?,
         other => other.map_err(io("make", &layer))?,
@@ -48,15 +63,18 @@ fn whole(folder: &Path, name: &str, finish: impl Fn(&Path) -> std::io::Result<()
     Ok(layer)
 }
 
-fn make(layer: &Path) -> std::io::Result<()> {
+fn make(layer: &Path, user: User) -> std::io::Result<()> {
     fs::create_dir(layer)?;
     for name in FOLDERS {
         fs::create_dir(layer.join(name))?;
         fs::set_permissions(layer.join(name), Permissions::from_mode(0o755))?;
     }
-    for name in FILES {
-        File::create(layer.join(name))?.set_permissions(Permissions::from_mode(0o755))?;
+    let create = |name| File::create(layer.join(name))?.set_permissions(Permissions::from_mode(0o755));
+    FILES.into_iter().try_for_each(create)?;
+    if user == User::Step {
+        return Ok(());
     }
+    CONTAINER_FILES.into_iter().try_for_each(create)?;
     symlink("/proc/mounts", layer.join("etc/mtab"))
 }
 
@@ -82,8 +100,8 @@ mod tests {
         fs::create_dir(&layers).unwrap();
         fs::set_permissions(image.join("etc"), Permissions::from_mode(0o711)).unwrap();
         symlink("../run/resolv.conf", image.join("etc/resolv.conf")).unwrap();
-        let made = layer(&layers, &[folder.join("nothing"), image.clone()]).unwrap();
-        let again = layer(&layers, &[image]).unwrap();
+        let made = layer(&layers, &[folder.join("nothing"), image.clone()], User::Container).unwrap();
+        let again = layer(&layers, &[image], User::Container).unwrap();
         let plain = made.join("etc/resolv.conf").symlink_metadata().unwrap().is_file();
         let mode = made.join("etc").metadata().unwrap().mode() & 0o7777;
         let count = fs::read_dir(&layers).unwrap().count();
@@ -98,7 +116,7 @@ mod tests {
         fs::create_dir_all(&image).unwrap();
         fs::create_dir(&layers).unwrap();
         symlink("usr/etc", image.join("etc")).unwrap();
-        let made = layer(&layers, &[image]).unwrap();
+        let made = layer(&layers, &[image], User::Container).unwrap();
         let has = |name: &str| made.join(name).symlink_metadata().is_ok();
         let seen = (has("etc"), has("proc"), has(".dockerenv"));
         fs::remove_dir_all(&folder).unwrap();

@@ -138,13 +138,13 @@ impl Containers {
             if let NetworkMode::Container(other) = &record.spec.network {
                 owner = self.directory.find(other)?.id.clone();
             }
-            return Ok(etc_files(&self.context.container_folder(&owner)));
+            return Ok(etc_files(&self.context.container_folder(&owner), record));
         };
         self.write_texts(container, resolv_conf, hosts)?;
         let folder = self.context.container_folder(&owner);
         let path = folder.join("hostname");
         std::fs::write(&path, format!("{hostname}\n")).map_err(io("write", &path))?;
-        Ok(etc_files(&folder))
+        Ok(etc_files(&folder, record))
     }
 
     /// The mounts with the host paths of their sources, which are created or mounted if necessary, and the
@@ -199,12 +199,12 @@ impl Containers {
     }
 }
 
-fn etc_files(folder: &Path) -> Vec<(&'static str, PathBuf)> {
-    vec![
-        ("/etc/resolv.conf", folder.join("resolv.conf")),
-        ("/etc/hostname", folder.join("hostname")),
-        ("/etc/hosts", folder.join("hosts")),
-    ]
+/// A builder's step has the /etc/hostname of its image, as with BuildKit.
+fn etc_files(folder: &Path, record: &Record) -> Vec<(&'static str, PathBuf)> {
+    let mut files = vec![("/etc/resolv.conf", folder.join("resolv.conf"))];
+    files.extend((!record.is_transient()).then(|| ("/etc/hostname", folder.join("hostname"))));
+    files.push(("/etc/hosts", folder.join("hosts")));
+    files
 }
 
 fn cgroups_path(parent: &str, id: &str) -> String {

@@ -3,7 +3,7 @@
 
 use super::create::{check, new_id};
 use super::endpoints::memberships;
-use super::{Containers, mounts};
+use super::{Containers, mounts, places};
 use crate::container::Container;
 use crate::context::blocking;
 use crate::error::Result;
@@ -98,7 +98,7 @@ impl Containers {
         let id = record.id.clone();
         let (this, rootfs, files) = (self.clone(), request.rootfs, request.files);
         let made = blocking("preparing a process", move || {
-            record.rootfs = this.with_places(rootfs)?;
+            record.rootfs = this.with_places(rootfs, places::User::Step)?;
             this.make_folders(&mut record, files)?;
             Ok(Arc::new(Container::new(record)))
         });

@@ -184,9 +184,9 @@ impl Containers {
     fn is_own(&self, record: &Record, mount: &ContainerMount, source: &Path) -> bool {
         match &mount.source {
             MountSource::Volume { name, .. } => self.volumes.is_plain(name),
-            // A process without a name is a builder's step. It gets overlays whose layers are already shifted.
+            // A builder's step gets overlays whose layers are already shifted.
             MountSource::Bind { .. } => {
-                record.name.is_empty() && rustix::fs::statfs(source).is_ok_and(|stat| stat.f_type != OVERLAY)
+                record.is_transient() && rustix::fs::statfs(source).is_ok_and(|stat| stat.f_type != OVERLAY)
             }
             MountSource::Image { .. } | MountSource::Tmpfs { .. } => false,
         }
