@@ -16,13 +16,14 @@ const ROUNDS: usize = 5;
 const FOLDERS: usize = 200;
 const FILES: usize = 100;
 
-const CASES: [&str; 10] = [
+const CASES: [&str; 11] = [
     "20 steps, all run",
     "20 steps, all cached",
     "one file changed, 4 of 20 steps run",
     "20 000 files, first time",
     "20 000 files, all cached",
     "one of 20 000 files changed",
+    "another one, right after that",
     "docker import of 200 MB in large files",
     "docker commit of the same",
     "docker import of a Debian system",
@@ -52,9 +53,11 @@ pub fn run() -> Result<(), String> {
     let mut cached = Vec::new();
     for round in 0..ROUNDS {
         for side in &mut sides {
-            side.round(round)?;
-            side.layers(6, &nodes.path("large.tar"))?;
-            side.layers(8, &debian)?;
+            // What an engine does after a build counts for its own next case.
+            side.many_files(round)?;
+            side.twenty_steps(round)?;
+            side.layers(7, &nodes.path("large.tar"))?;
+            side.layers(9, &debian)?;
         }
         let small = sides[0].folder.join("small").display().to_string();
         cached.push(timed(|| expect(&own, &["build", "-t", "small", &small]))?);
@@ -126,8 +129,8 @@ impl Side {
         Ok(())
     }
 
-    fn round(&mut self, round: usize) -> Result<(), String> {
-        let (small, tree) = (self.folder.join("small"), self.folder.join("tree"));
+    fn twenty_steps(&mut self, round: usize) -> Result<(), String> {
+        let small = self.folder.join("small");
         let mut text = format!("FROM bench:1\nWORKDIR /w\nRUN echo {round} >/n\n");
         for step in 0..7 {
             text += &format!("COPY f{step} /w/\nRUN echo {step} >/r{step}\n");
@@ -142,14 +145,21 @@ impl Side {
             self.time(1, &["build", "-t", "small", &at])?;
         }
         write(&changed, &format!("changed {round}\n"))?;
-        self.time(2, &["build", "-t", "small", &at])?;
+        self.time(2, &["build", "-t", "small", &at])
+    }
+
+    fn many_files(&mut self, round: usize) -> Result<(), String> {
+        let tree = self.folder.join("tree");
         let (at, changed) = (tree.display().to_string(), tree.join("d100/f50"));
         if round == 0 {
             self.time(3, &["build", "-t", "tree", &at])?;
         }
         self.time(4, &["build", "-t", "tree", &at])?;
         write(&changed, &format!("changed {round}\n"))?;
-        self.time(5, &["build", "-t", "tree", &at])
+        self.time(5, &["build", "-t", "tree", &at])?;
+        // The daemon has no time to prepare anything for this one.
+        write(&tree.join("d199/f99"), &format!("changed {round}\n"))?;
+        self.time(6, &["build", "-t", "tree", &at])
     }
 
     /// Imports an archive, and commits the same files. These are this case and the next one.

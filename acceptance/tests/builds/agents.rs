@@ -1,4 +1,8 @@
-//! A step talks to the SSH agent of the client.
+//! A step, or `git`, talks to the SSH agent of the client.
+
+#[allow(dead_code)]
+#[path = "../clients/packages.rs"]
+mod python;
 
 use crate::Bench;
 use crate::project::Project;
@@ -19,6 +23,7 @@ pub const CASES: &[Case<Bench>] = &[
     ("a_step_gets_answers_from_the_clients_agent", a_step_gets_answers_from_the_clients_agent),
     ("the_socket_of_the_clients_agent_stays_as_it_is", the_socket_of_the_clients_agent_stays_as_it_is),
     ("a_key_file_serves_in_place_of_an_agent", a_key_file_serves_in_place_of_an_agent),
+    ("git_logs_in_with_the_clients_key", git_logs_in_with_the_clients_key),
 ];
 
 /// Puts `ssh-add` with its libraries into a context, and makes a key beside it.
@@ -100,4 +105,58 @@ fn a_key_file_serves_in_place_of_an_agent(bench: &Bench) {
     for docker in [bench.docker(), bench.gantry()] {
         asking.sees_the_key(&docker, &format!("deploy={}", asking.key().display()));
     }
+}
+
+/// Serves the repositories of its folder to the holder of one key. Each start has another host key.
+const SERVER: &str = r#"
+import asyncio, asyncssh, shlex, sys
+async def upload(client):
+    pipe = asyncio.subprocess.PIPE
+    git = await asyncio.create_subprocess_exec("git", "upload-pack", "." + shlex.split(client.command)[1], stdin=pipe, stdout=pipe)
+    async def copy(reader, writer):
+        while data := await reader.read(65536):
+            writer.write(data)
+        writer.write_eof()
+    await asyncio.gather(copy(client.stdin, git.stdin), copy(git.stdout, client.stdout))
+    client.exit(await git.wait())
+async def main():
+    key = asyncssh.generate_private_key("ssh-ed25519")
+    await asyncssh.listen("127.0.0.1", 2219, reuse_address=True, server_host_keys=[key], authorized_client_keys=sys.argv[1],
+                          process_factory=upload, encoding=None)
+    await asyncio.Future()
+asyncio.run(main())
+"#;
+
+fn git_logs_in_with_the_clients_key(bench: &Bench) {
+    const REMOTE: &str = "ssh://git@127.0.0.1:2219/shop.git";
+    let (asking, dockerfile) = (Asking::new("", "0"), format!("FROM {IMAGE}\nCOPY f /f\n"));
+    let files = Project::new("").with("shop.git/Dockerfile", &dockerfile).with("shop.git/f", "private");
+    let script =
+        "git init -qb main && git add . && git -c user.name=a -c user.email=a@example.org commit -qm first";
+    packages::printed(Command::new("sh").args(["-c", script]).current_dir(files.path().join("shop.git")));
+    let serve = || {
+        let mut server = Command::new("python3");
+        server.args(["-Wignore", "-c", SERVER]).arg(asking.key().with_extension("pub"));
+        server.env("PYTHONPATH", python::python()).current_dir(files.path());
+        let server = Programs(vec![bench.nodes.spawn_on(1, server)]);
+        let connect = || bench.nodes.connect_on(1, "127.0.0.1:2219").map_err(|error| error.to_string());
+        wait::until("the server listens", Duration::from_secs(30), connect);
+        server
+    };
+    let (server, ssh) = (serve(), format!("--ssh default={}", asking.key().display()));
+    let adding = Project::new(&format!("FROM {IMAGE}\nADD {REMOTE} /\n"));
+    for docker in [bench.docker(), bench.gantry()] {
+        for context in [REMOTE.to_owned(), adding.path().display().to_string()] {
+            docker.ok(&format!("build -t cloned {ssh} {context}"));
+            assert_eq!(docker.ok("run --rm cloned cat /f"), "private");
+            docker.ok("rmi cloned");
+        }
+        // What is kept of the repository is not for a client without the key.
+        let refused = adding.try_build(&docker, "");
+        assert!(refused.code != 0 && refused.err.contains("Permission denied"), "{refused:?}");
+    }
+    drop(server);
+    let _other = serve();
+    let refused = adding.try_build(&bench.gantry(), &ssh);
+    assert!(refused.code != 0 && refused.err.contains("Host key verification failed"), "{refused:?}");
 }

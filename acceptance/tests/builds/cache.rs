@@ -5,7 +5,7 @@ use crate::project::Project;
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
 use acceptance::suite::Case;
-use acceptance::{packages, wait};
+use acceptance::wait;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
@@ -70,10 +70,15 @@ fn builds_at_the_same_time_share_their_steps(bench: &Bench) {
 
 fn the_cache_can_be_seen_and_removed(bench: &Bench) {
     let docker = bench.docker();
-    let project = Project::new(&format!("FROM {IMAGE}\nRUN echo seen-and-removed >/f\nRUN echo more >/g\n"));
+    let text = format!(
+        "FROM {IMAGE}\nRUN echo seen-and-removed >/f\nRUN --mount=type=cache,target=/seen true\nCOPY a /a\n"
+    );
+    let project = Project::new(&text).with("a", "1");
     project.build(&docker, "");
     let listed = docker.ok("buildx du --verbose");
-    assert!(listed.contains("seen-and-removed"), "{listed}");
+    assert!(listed.contains("seen-and-removed") && listed.contains("cached mount /seen"), "{listed}");
+    assert!(listed.contains(" context ") || listed.contains("\tcontext "), "{listed}");
+    assert!(!listed.contains('\0'), "{listed:?}");
     assert!(docker.ok("system df").contains("Build Cache"));
     assert!(is_kept(&docker, "seen-and-removed"));
     docker.ok("builder prune --all --force");
@@ -88,8 +93,11 @@ fn a_prune_takes_the_files_from_the_disk(bench: &Bench) {
     let text = format!("FROM {IMAGE}\nRUN --mount=type=cache,target=/c touch /pruned-step /c/pruned-mount\n");
     Project::new(&text).build(&docker, "-o type=cacheonly");
     let data = bench.nodes.playground().node(1).expect("the node").data.clone();
-    let search = ["-ignore_readdir_race", "-name", "pruned-*"];
-    let found = || packages::printed(Command::new("find").arg(&data).args(search));
+    let found = || {
+        // It fails for folders that the trash deletes meanwhile.
+        let search = wait::output(Command::new("find").arg(&data).args(["-name", "pruned-*"]));
+        String::from_utf8_lossy(&search.expect("start find").stdout).into_owned()
+    };
     let before = found();
     assert!(before.contains("pruned-step") && before.contains("pruned-mount"), "{before}");
     docker.ok("buildx prune --force");
@@ -109,15 +117,13 @@ fn caches_outside_the_node_save_the_steps_of_others(bench: &Bench) {
     let project = Project::new(&text).with("a", "1");
     let local = folder.path().display();
     for (client, docker) in [("docker", bench.docker()), ("gantry", bench.gantry())] {
-        // How many steps are known: both FROM, and those whose results the cache has.
-        for (to, from, known) in [
+        for (to, from) in [
             (
                 format!("type=registry,ref={registry}/{client}/cache,mode=max"),
                 format!("type=registry,ref={registry}/{client}/cache"),
-                7,
             ),
-            (format!("type=local,dest={local}/{client}"), format!("type=local,src={local}/{client}"), 7),
-            ("type=inline".to_owned(), format!("{registry}/{client}/inline"), 5),
+            (format!("type=local,dest={local}/{client}"), format!("type=local,src={local}/{client}")),
+            ("type=inline".to_owned(), format!("{registry}/{client}/inline")),
         ] {
             let name = format!("{registry}/{client}/inline");
             project.build(&docker, &format!("-t {name} --push --cache-to {to}"));
@@ -125,11 +131,15 @@ fn caches_outside_the_node_save_the_steps_of_others(bench: &Bench) {
             // The node knows nothing any more, as if it were another one.
             bench.gantry().ok("builder prune --all --force");
             let told = project.build(&docker, &format!("-t other --cache-from {from}"));
-            assert_eq!(cached(&told), known, "{client} {from}:\n{told}");
+            // The five steps, and the FROM of the one stage that is needed.
+            assert_eq!(cached(&told), 6, "{client} {from}:\n{told}");
             assert_eq!(docker.ok("run --rm other cat /a /made /last"), "1made\nlast");
             bench.gantry().ok("rmi other");
             bench.gantry().ok("builder prune --all --force");
         }
+        let same =
+            project.try_build(&docker, &format!("-t {registry}/a --push --cache-to {registry}/a:latest"));
+        assert!(same.code != 0 && same.err.contains("would replace the image"), "{same:?}");
         let told = project.build(&docker, &format!("--cache-from {registry}/no/such"));
         assert!(told.contains("importing cache manifest") && cached(&told) == 2, "{told}");
         bench.gantry().ok("builder prune --all --force");

@@ -2,6 +2,7 @@
 
 use crate::Bench;
 use crate::project::Project;
+use acceptance::docker::Docker;
 use acceptance::made_registry::{Layer, MadeRegistry};
 use acceptance::nodes::IMAGE;
 use acceptance::programs::Programs;
@@ -9,6 +10,7 @@ use acceptance::random::Random;
 use acceptance::suite::Case;
 use acceptance::wait;
 use rustix::process::{Pid, Signal, kill_process};
+use std::net::TcpListener;
 use std::os::unix::fs::FileExt;
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -19,6 +21,7 @@ pub const CASES: &[Case<Bench>] = &[
     ("a_build_goes_on_after_the_death_of_the_daemon", a_build_goes_on_after_the_death_of_the_daemon),
     ("no_kill_of_the_daemon_leaves_half_a_step", no_kill_of_the_daemon_leaves_half_a_step),
     ("a_registry_that_stalls_holds_nobody", a_registry_that_stalls_holds_nobody),
+    ("a_repository_that_stalls_is_left_with_its_client", a_repository_that_stalls_is_left_with_its_client),
     ("a_step_that_forks_without_end_is_killed", a_step_that_forks_without_end_is_killed),
     ("a_dockerfile_of_ten_megabytes_harms_nobody", a_dockerfile_of_ten_megabytes_harms_nobody),
     (
@@ -30,8 +33,7 @@ pub const CASES: &[Case<Bench>] = &[
 const SOON: Duration = Duration::from_secs(10);
 
 /// Starts a build whose last step sleeps for this odd time, and waits until it does.
-fn sleeping(bench: &Bench, project: &Project, by_gantry: bool, seconds: &str) -> Child {
-    let docker = if by_gantry { bench.gantry() } else { bench.docker() };
+fn sleeping(docker: &Docker, project: &Project, seconds: &str) -> Child {
     let path = project.path().display().to_string();
     let mut command = docker.command(["build", "--progress", "plain", &path]);
     let started = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
@@ -77,12 +79,27 @@ fn a_registry_that_stalls_holds_nobody(bench: &Bench) {
     assert_eq!(bench.docker().ok("run --rm stalled:1 stat -c %s /got/large"), "4000000");
 }
 
+fn a_repository_that_stalls_is_left_with_its_client(bench: &Bench) {
+    let netns = bench.nodes.playground().netns(1).unwrap_or_else(|e| panic!("{e}"));
+    let silent = netns.run(|| TcpListener::bind("127.0.0.1:0")).expect("enter the node").expect("listen");
+    let address = silent.local_addr().expect("an address");
+    // buildx 0.34 goes on waiting after the first Ctrl-C.
+    let client = Programs(vec![bench.debians().spawn(&format!("build http://{address}/r.git"))]);
+    silent.set_nonblocking(true).expect("accept without waiting");
+    let (mut git, _) = wait::until("git asks", 3 * SOON, || silent.accept().map_err(|e| e.to_string()));
+    kill_process(Pid::from_child(&client.0[0]), Signal::INT).expect("interrupt the client");
+    // Work that does not stop by itself is dropped after ten seconds.
+    git.set_read_timeout(Some(Duration::from_secs(8))).expect("a time limit");
+    let ended = std::io::copy(&mut git, &mut std::io::sink());
+    assert!(!ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock), "git still waits");
+}
+
 fn a_client_that_goes_ends_its_step_at_once(bench: &Bench) {
     let project = Project::new(&format!("FROM {IMAGE}\nRUN --mount=type=cache,target=/c sleep 8641\n"));
-    for (by_gantry, signal) in
-        [(false, Signal::INT), (false, Signal::KILL), (true, Signal::INT), (true, Signal::KILL)]
+    let clients = [bench.docker(), bench.debians(), bench.gantry()];
+    for (docker, signal) in clients.iter().flat_map(|docker| [(docker, Signal::INT), (docker, Signal::KILL)])
     {
-        let mut client = sleeping(bench, &project, by_gantry, "8641");
+        let mut client = sleeping(docker, &project, "8641");
         let sent = kill_process(Pid::from_child(&client), signal);
         assert!(sent.is_ok(), "{sent:?}");
         nothing_is_left(bench, "8641");
@@ -99,7 +116,7 @@ fn a_build_goes_on_after_the_death_of_the_daemon(bench: &Bench) {
     // What ended within the last second may be lost.
     let text = |last: &str| format!("FROM {IMAGE}\nRUN echo done-before >/f\nRUN sleep 2\n{last}\n");
     let project = Project::new(&text("RUN sleep 8642"));
-    let mut client = sleeping(bench, &project, false, "8642");
+    let mut client = sleeping(&docker, &project, "8642");
     bench.nodes.kill_daemon(1);
     let ended = wait::finish(&mut client);
     assert!(ended.is_ok_and(|output| !output.status.success()));
@@ -143,6 +160,8 @@ fn a_dockerfile_of_ten_megabytes_harms_nobody(bench: &Bench) {
     let many = format!("FROM {IMAGE}\n{}", "RUN true\n".repeat(1_100_000));
     let answer = Project::new(&many).try_build(&bench.docker(), "");
     assert!(answer.code != 0 && answer.err.contains("at most 50000 instructions"), "{:.2000}", answer.err);
+    let answer = Project::new(&many).try_build(&bench.gantry(), "");
+    assert!(answer.code != 0 && answer.err.contains("8 MiB"), "{:.2000}", answer.err);
 }
 
 fn a_context_that_changes_while_it_is_copied_is_an_error(bench: &Bench) {
@@ -162,7 +181,15 @@ fn a_context_that_changes_while_it_is_copied_is_an_error(bench: &Bench) {
         build.join().unwrap_or_else(|_| panic!("the build has panicked"))
     });
     assert!(answer.code != 0 && answer.err.contains("context changed while it was copied"), "{}", answer.err);
+    // The stock client sends what it reads, whatever that is. The next build must not take that for the file.
+    let docker = bench.docker();
+    std::thread::scope(|scope| {
+        let build = scope.spawn(|| project.build(&docker, ""));
+        (1..).take_while(|_| !build.is_finished()).for_each(write);
+    });
     write(0);
+    assert!(project.build(&docker, "").contains("begins with 000000000"));
+    write(7);
     let progress = project.build(&gantry, "");
-    assert!(progress.contains("begins with 000000000"), "{progress}");
+    assert!(progress.contains("begins with 000000007"), "{progress}");
 }

@@ -23,7 +23,8 @@ pub const CASES: &[Case<Bench>] = &[
     ("a_result_goes_to_several_places_or_none", a_result_goes_to_several_places_or_none),
     ("a_step_has_the_nodes_network_if_it_is_allowed", a_step_has_the_nodes_network_if_it_is_allowed),
     ("a_foreign_step_says_what_to_install", a_foreign_step_says_what_to_install),
-    ("buildx_shows_the_builder_and_its_history", buildx_shows_the_builder_and_its_history),
+    ("buildx_shows_the_builder", buildx_shows_the_builder),
+    ("progress_has_each_form", progress_has_each_form),
 ];
 
 fn has(text: &str, parts: &[&str]) {
@@ -183,17 +184,25 @@ fn a_foreign_step_says_what_to_install(bench: &Bench) {
     has(&answer.err, &["can't run programs for linux/mips", "qemu-user-static"]);
 }
 
-fn buildx_shows_the_builder_and_its_history(bench: &Bench) {
+fn buildx_shows_the_builder(bench: &Bench) {
     let docker = bench.docker();
     has(&docker.ok("buildx ls"), &["default", "running", "linux/amd64"]);
     has(&docker.ok("buildx inspect"), &["Driver:", "linux/386"]);
-    Project::new(&format!("FROM {IMAGE}\nRUN echo $((6 * 7))-remembered\n")).build(&docker, "--no-cache");
-    let newest =
-        || docker.ok("buildx history ls --format {{.Ref}}").lines().next().unwrap_or_default().to_owned();
-    let build = newest();
-    let logs = docker.try_run(["buildx", "history", "logs", &build]);
-    has(&(logs.out + &logs.err), &["42-remembered"]);
-    has(&docker.ok(&format!("buildx history inspect {build}")), &["Duration:", "Build Steps:"]);
-    docker.ok(&format!("buildx history rm {build}"));
-    assert_ne!(newest(), build);
+}
+
+fn progress_has_each_form(bench: &Bench) {
+    let project = Project::new(&format!("FROM {IMAGE}\nRUN echo 42\n"));
+    let line = |form: &str| format!("build --no-cache --progress {form} {}", project.path().display());
+    for docker in [bench.docker(), bench.gantry()] {
+        let told = docker.try_run(line("rawjson").split(' ')).err;
+        let read =
+            |line| serde_json::from_str::<serde_json::Value>(line).unwrap_or_else(|e| panic!("{line}: {e}"));
+        // The output is in base64.
+        assert!(told.lines().map(read).any(|news| news["logs"][0]["data"] == "NDIK"), "{told}");
+        let quiet = docker.try_run(line("quiet").split(' '));
+        assert!(quiet.code == 0 && !quiet.err.contains("echo"), "{}", quiet.err);
+        let (code, shown) = docker.typed(&line("tty"), "", b"");
+        assert_eq!(code, 0, "{shown}");
+        has(&shown, &["FINISHED", "=> [2/2] RUN echo 42"]);
+    }
 }

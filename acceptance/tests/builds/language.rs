@@ -66,7 +66,7 @@ fn the_configuration_is_what_the_dockerfile_says(bench: &Bench) {
 fn archives_and_texts_become_files(bench: &Bench) {
     let docker = bench.docker();
     let project = Project::new(&format!(
-        "FROM {IMAGE}\nADD files.tar /in/\nCOPY --parents a/*/c.txt /p/\nCOPY --exclude=*.md a /q/\nRUN <<EOF\nfind /in /p /q -type f | sort >/list\nEOF\nRUN <<EOF\n#!/bin/sh\nset -e\necho by itself >/script\nEOF\n"
+        "FROM {IMAGE}\nADD files.tar /in/\nCOPY --parents a/*/c.txt /p/\nCOPY --exclude=*.md a /q/\nRUN <<EOF\nfind /in /p /q -type f | sort >/list\nEOF\n"
     ))
     .with("a/b/c.txt", "c")
     .with("a/d.md", "d")

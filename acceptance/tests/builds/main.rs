@@ -3,9 +3,11 @@
 
 mod agents;
 mod cache;
+mod dockerfiles;
 mod faults;
 mod flags;
 mod foreign;
+mod history;
 mod language;
 mod logins;
 mod machines;
@@ -15,6 +17,7 @@ mod projects;
 mod proxy;
 mod remote;
 mod sessions;
+mod stages;
 mod stock;
 
 use acceptance::docker::Docker;
@@ -68,13 +71,16 @@ impl Bench {
 fn main() -> ExitCode {
     let cases = [
         language::CASES,
+        dockerfiles::CASES,
         cache::CASES,
+        stages::CASES,
         machines::CASES,
         sessions::CASES,
         agents::CASES,
         logins::CASES,
         outputs::CASES,
         flags::CASES,
+        history::CASES,
         foreign::CASES,
         remote::CASES,
         faults::CASES,

@@ -87,9 +87,14 @@ fn what_has_no_effect_is_told(bench: &Bench) {
     for docker in [bench.docker(), bench.gantry()] {
         let cache = told(&docker, "--cache-to type=gha,url=http://127.0.0.1:1,token=t");
         assert!(cache.contains("type gha has no effect"), "{cache}");
+        let mode = told(&docker, "-t told --cache-to type=inline,mode=max");
+        assert!(mode.contains("mode=max has no effect on an inline cache"), "{mode}");
         let plain = told(&docker, "-t told");
         assert!(!plain.contains("no effect"), "{plain}");
     }
+    let folder = bench.nodes.path("mistyped");
+    let mode = told(&bench.gantry(), &format!("--cache-to type=local,mode=maxx,dest={}", folder.display()));
+    assert!(mode.contains("WARNING: mode=maxx of a cache has no effect. Use min or max."), "{mode}");
     let attribute = told(&bench.docker(), "-o type=image,name=told,store=false");
     assert!(attribute.contains("store=false has no effect"), "{attribute}");
 }

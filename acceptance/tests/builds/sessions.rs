@@ -11,6 +11,7 @@ use std::process::Command;
 pub const CASES: &[Case<Bench>] = &[
     ("a_secret_is_seen_by_its_step_only", a_secret_is_seen_by_its_step_only),
     ("contexts_can_have_names", contexts_can_have_names),
+    ("a_file_that_is_missing_may_be_ignored", a_file_that_is_missing_may_be_ignored),
     ("projects_that_look_alike_keep_their_files", projects_that_look_alike_keep_their_files),
     ("bake_builds_targets_from_each_other", bake_builds_targets_from_each_other),
     ("compose_builds_and_runs_an_application", compose_builds_and_runs_an_application),
@@ -38,16 +39,31 @@ fn a_secret_is_seen_by_its_step_only(bench: &Bench) {
 }
 
 fn contexts_can_have_names(bench: &Bench) {
-    let other = Project::new("").with("f", "other");
-    let project =
-        Project::new(&format!("FROM {IMAGE}\nCOPY --from=more /f /f\nCOPY --from=base /sample-server /s\n"));
-    for docker in [bench.docker(), bench.gantry()] {
+    let other = Project::new("").with("f", "other").with("private", "p").with(".dockerignore", "[^f]*");
+    let project = Project::new(&format!(
+        "FROM {IMAGE}\nCOPY --from=more / /more\nCOPY --from=base /sample-server /s\n"
+    ));
+    for docker in [bench.docker(), bench.gantry(), bench.gantry().with("GANTRY_REMOTE", "1")] {
         let arguments = format!(
             "-t named --build-context more={} --build-context base=docker-image://{IMAGE}",
             other.path().display()
         );
         project.build(&docker, &arguments);
-        assert_eq!(docker.ok("run --rm named cat /f"), "other");
+        assert_eq!(docker.ok("run --rm named cat /more/f"), "other");
+        assert_eq!(docker.ok("run --rm named ls -A /more"), "f");
+    }
+}
+
+fn a_file_that_is_missing_may_be_ignored(bench: &Bench) {
+    for docker in [bench.docker(), bench.gantry()] {
+        for (source, is_ignored) in [("./dist/app", true), ("absent", false), ("--from=base dist/app", false)]
+        {
+            let project = Project::new(&format!("FROM {IMAGE} AS base\nFROM {IMAGE}\nCOPY {source} /app\n"));
+            let project = project.with("dist/app", "a").with(".dockerignore", "dist\n!dist/kept");
+            let told = project.try_build(&docker, "").err;
+            assert!(told.contains("\": not found"), "{told}");
+            assert_eq!(told.contains("not found: .dockerignore excludes it"), is_ignored, "{told}");
+        }
     }
 }
 
@@ -84,7 +100,7 @@ fn bake_builds_targets_from_each_other(bench: &Bench) {
 
 fn compose_builds_and_runs_an_application(bench: &Bench) {
     let docker = bench.docker();
-    let file = "services: {web: {build: {context: ., args: {WHO: me}}, command: cat /who}}\n";
+    let file = "services: {web: {build: {context: ., args: {WHO: built-for-it}}, command: cat /who}}\n";
     let project =
         Project::new(&format!("FROM {IMAGE}\nARG WHO\nRUN echo $WHO >/who\n")).with("compose.yaml", file);
     let run = |words: &[&str]| {
@@ -94,6 +110,6 @@ fn compose_builds_and_runs_an_application(bench: &Bench) {
     };
     let up = run(&["up", "--build", "--no-log-prefix"]);
     let down = run(&["down", "--rmi", "all"]);
-    assert!(up.code == 0 && up.out.contains("me"), "{}{}", up.out, up.err);
+    assert!(up.code == 0 && up.out.contains("built-for-it"), "{}{}", up.out, up.err);
     assert_eq!(down.code, 0, "{}", down.err);
 }

@@ -155,7 +155,8 @@ impl Caches {
             found.push(Kept {
                 id: entry.file_name().to_string_lossy().into_owned(),
                 kind: KeptKind::CacheMount,
-                description: format!("cached mount {name}"),
+                // An id begins with its namespace and a slash. Nearly all builds have no namespace.
+                description: format!("cached mount {}", name.strip_prefix('/').unwrap_or(&name)),
                 size: gantry_images::changes::tree_size(&entry.path().join("content"))?,
                 // The file with the name is written once.
                 created: last_change(&entry.path().join("name")),

@@ -5,7 +5,7 @@ use crate::request::Request;
 use gantry_dockerfile::{Evaluated, HISTORY_COMMENT};
 use gantry_images::Hold;
 use gantry_images::catalog::LayerRef;
-use gantry_images::oci::{History, ImageConfig, RootFs};
+use gantry_images::oci::{History, ImageConfig, RootFs, StageReads};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use jiff::Timestamp;
@@ -22,6 +22,10 @@ pub struct Built {
     pub layers: Vec<LayerRef>,
     /// The keys of all steps of its build, also of those that left nothing in it.
     pub steps: Vec<Digest>,
+    /// The keys of those that have made its layers.
+    pub(crate) own_steps: Vec<Digest>,
+    /// What these have read from other stages.
+    pub(crate) reads: StageReads,
     /// What it was made of besides the client's files.
     pub materials: Vec<Material>,
     /// What the client wanted.

@@ -79,6 +79,9 @@ pub enum Cause {
     /// Files of a `COPY`, an `ADD` or a mount.
     #[error(transparent)]
     Files(CopyError),
+    /// A file of the context is missing, and the patterns of `.dockerignore` match it. The sentence begins as that of BuildKit.
+    #[error("\"{}\": not found: .dockerignore excludes it", .0.display())]
+    Ignored(PathBuf),
     /// The files of a `COPY` or an `ADD` are not those that were there when it began.
     #[error(
         "the build context changed while it was copied: build again, and name files that keep changing in .dockerignore"
@@ -135,6 +138,9 @@ pub enum Cause {
     /// The target needs this many stages.
     #[error("the target needs {0} stages, and at most {most} are possible", most = crate::stages::MOST_STAGES)]
     TooManyStages(usize),
+    /// A cache has listed a result and has not given it. The build begins again, with the stages that the cache was to save.
+    #[error("the cache lacks the result of a step that it lists")]
+    NotInCache,
     /// The build was given up.
     #[error("the build was cancelled while {0}")]
     Cancelled(&'static str),

@@ -37,6 +37,8 @@ pub enum CacheSource {
 pub struct CacheTarget {
     /// The registry or folder.
     pub place: CachePlace,
+    /// Whether it gets the layers of all stages (`mode=max`), and not only those of the image.
+    pub has_all_stages: bool,
     /// Whether the build succeeds also if this fails.
     pub may_fail: bool,
 }
@@ -63,7 +65,7 @@ impl Work {
             return None;
         }
         let progress: Arc<dyn ProgressSink> = Arc::new(Transfers::new(entry.reporter()));
-        for cache in self.caches.get_or_init(|| self.open_caches()).await {
+        for cache in self.caches().await {
             match self.builder.inner.images.take_step(cache, key, below, title, &progress).await {
                 Ok(None) => {}
                 Ok(Some(record)) => return Some(record),
@@ -74,6 +76,11 @@ impl Work {
             }
         }
         None
+    }
+
+    /// The caches that can be read. The first call opens them.
+    pub(crate) async fn caches(&self) -> &[ForeignCache] {
+        self.caches.get_or_init(|| self.open_caches()).await
     }
 
     async fn open_caches(&self) -> Vec<ForeignCache> {
@@ -168,13 +175,14 @@ impl Builder {
     ) -> Result<Descriptor> {
         let images = Arc::clone(&self.inner.images);
         let (built, tenant) = (built.to_vec(), inputs.permit().tenant().clone());
-        let begun = Timestamp::now();
+        let (begun, has_all_stages) = (Timestamp::now(), target.has_all_stages);
         let packed = blocking("packing the cache", move || {
-            // Steps of other stages belong to it, too: without their files, nobody finds the steps that copy from them.
-            let mut keys: Vec<Digest> = built.iter().flat_map(|image| image.steps.iter().copied()).collect();
+            let steps = built.iter().flat_map(|one| if has_all_stages { &one.steps } else { &one.own_steps });
+            let mut keys: Vec<Digest> = steps.copied().collect();
             keys.sort();
             keys.dedup();
-            Ok(images.pack_cache(&keys, |key| tenant.turn(key))?)
+            let reads = built.iter().flat_map(|image| image.reads.clone()).collect();
+            Ok(images.pack_cache(&keys, reads, |key| tenant.turn(key))?)
         })
         .await?;
         entry.transfer("preparing build cache for export", 0, 0, begun, true);

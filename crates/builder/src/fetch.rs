@@ -17,6 +17,7 @@ use gantry_model::digest::Digest;
 use std::sync::Arc;
 
 /// What an item of an `ADD` brings from elsewhere.
+#[derive(Clone)]
 pub(crate) enum Fetched {
     /// The item has all that it needs.
     Nothing,
@@ -56,19 +57,32 @@ pub(crate) async fn find(work: &Work, operation: &Operation, entry: &Entry) -> R
         found.push(match item {
             Item::Files { .. } | Item::Text { .. } => Fetched::Nothing,
             Item::Url { url, checksum, .. } => {
-                let file = web::get(builder, url, checksum.as_ref(), inputs, &entry.reporter()).await?;
-                work.images.note(Material { uri: bare(url), algorithm: "sha256", digest: file.digest.hex() });
-                Fetched::File(file)
+                let ask = async {
+                    let file = web::get(builder, url, checksum.as_ref(), inputs, &entry.reporter()).await?;
+                    let (uri, digest) = (bare(url), file.digest.hex());
+                    work.images.note(Material { uri, algorithm: "sha256", digest });
+                    Ok(Fetched::File(file))
+                };
+                once(work, item, ask).await?
             }
             Item::Git(git) => {
-                let commit = git::find(builder, git, inputs).await?;
-                let (uri, digest) = (bare(&git.remote), commit.id.clone());
-                work.images.note(Material { uri, algorithm: "sha1", digest });
-                Fetched::Commit(commit)
+                let ask = async {
+                    let commit = git::find(builder, git, inputs).await?;
+                    let (uri, digest) = (bare(&git.remote), commit.id.clone());
+                    work.images.note(Material { uri, algorithm: "sha1", digest });
+                    Ok(Fetched::Commit(commit))
+                };
+                once(work, item, ask).await?
             }
         });
     }
     Ok(found)
+}
+
+/// A build asks for an item once. An address may serve only once, or give something else each time.
+async fn once(work: &Work, item: &Item, ask: impl Future<Output = Result<Fetched>>) -> Result<Fetched> {
+    let cell = work.fetched.of(format!("{item:?}"));
+    Ok(Fetched::clone(cell.get_or_try_init(async || ask.await.map(Arc::new)).await?))
 }
 
 /// Compares what came with what was expected.

@@ -19,6 +19,7 @@
 //! | [`attest`] | statements about a built image |
 //! | `fetch` | URLs and git repositories |
 //! | [`exchange`] | caches outside this node |
+//! | `definition`, `saving` | how such a cache saves a stage whose layers it lacks |
 //! | [`journal`] | what clients are told meanwhile |
 //! | `usage` | what is kept for later builds, and how it is removed |
 //!
@@ -29,6 +30,7 @@ pub mod attest;
 mod bases;
 mod caches;
 mod config;
+mod definition;
 pub mod error;
 pub mod exchange;
 mod fetch;
@@ -41,6 +43,7 @@ mod prepare;
 mod relay;
 pub mod request;
 mod run;
+mod saving;
 mod shown;
 mod sources;
 mod stages;

@@ -30,6 +30,8 @@ pub struct Request {
     pub cache_from: Vec<CacheSource>,
     /// Whether the image says which steps made its layers, so that it is a cache for others.
     pub has_cache: bool,
+    /// Whether a cache gets the layers of all stages. Then the build needs them, even if the image does not.
+    pub exports_all_stages: bool,
     /// Whether files that are newer than `SOURCE_DATE_EPOCH` get that time.
     pub rewrites_times: bool,
     /// Whether base images are looked up at their registries even if they are here.

@@ -1,17 +1,20 @@
 //! Stages run side by side, each as soon as what it needs exists.
 
 use crate::config::{Built, config, entry};
+use crate::definition::{Definition, read_key};
 use crate::error::{Cause, Result};
+use crate::saving::{Read, Saving};
 use crate::step::{self, Below};
 use crate::work::{Earlier, Finished, Work};
-use futures_util::future::BoxFuture;
-use futures_util::future::{FutureExt, try_join_all};
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{FuturesUnordered, TryStreamExt};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Copy, Evaluated, Item, Lines, Operation, Selection, Source, Step};
 use gantry_images::oci::ImageConfig;
 use gantry_model::platform::Platform;
 use jiff::Timestamp;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Each stage knows all earlier ones, so their memory grows with the square.
@@ -50,18 +53,14 @@ impl Prepared {
                 return Err(Cause::TooManyStages(self.stages.len()).into());
             }
             self.announce();
-            let mut earlier = Earlier::new();
-            for stage in &self.stages {
-                // A stage waits for the tasks of others, not for their futures: polling a long chain of those would overflow the stack.
-                let work = work_on(Arc::clone(&self.work), Arc::clone(stage), earlier.clone());
-                let task = AbortOnDropHandle::new(tokio::spawn(work));
-                let ended =
-                    task.map(|done| done.unwrap_or_else(|_| Err(Cause::Cancelled("running a stage").into())));
-                earlier.insert(stage.stage, ended.boxed().shared());
-            }
-            try_join_all(earlier.values().cloned()).await?;
+            let finished = match self.run_stages(Saving::of(&self).await).await {
+                Err(error) if matches!(error.cause(), Cause::NotInCache) => {
+                    self.work.is_repeated.store(true, Ordering::Relaxed);
+                    self.run_stages(Saving::default()).await
+                }
+                other => other,
+            }?;
             let steps = self.work.note_use().await?;
-            let finished = self.work.stage(self.target.stage, &earlier).await?;
             let created = self.work.epoch.or(finished.created);
             let mut config =
                 config(&self.target, self.platform(), finished.history.clone(), &finished.layers, created);
@@ -69,18 +68,20 @@ impl Prepared {
                 config.args_escaped = Some(true);
             }
             if self.work.request.has_cache {
-                let mut cached = self.work.builder.inner.images.steps_in(&finished.layers, &steps);
+                let mut cached = self.work.builder.inner.images.steps_in(&finished.layers, &finished.steps);
                 for step in &mut cached {
                     step.key = self.work.tenant().turn(step.key);
                     step.created = self.work.epoch.unwrap_or(step.created);
                 }
-                config.cache = Some(cached);
+                (config.cache, config.reads) = (Some(cached), finished.reads.clone());
             }
             Ok(Built {
                 platform: self.platform().clone(),
                 config,
                 layers: finished.layers.clone(),
                 steps,
+                own_steps: finished.steps.clone(),
+                reads: finished.reads.clone(),
                 materials: self.work.images.materials(),
                 request: Arc::clone(&self.work.request),
                 epoch: self.work.epoch,
@@ -90,21 +91,57 @@ impl Prepared {
         })
     }
 
+    /// Runs the stages that are not saved. Gives the result of the target.
+    async fn run_stages(&self, saving: Saving) -> Result<Arc<Finished>> {
+        let (mut earlier, saving) = (Earlier::new(), Arc::new(saving));
+        for stage in &self.stages {
+            if saving.stages.contains(&stage.stage) {
+                for step in working(stage) {
+                    self.work.journal.begin(&step.title, &step::identity(&self.work, stage, step)).cached();
+                }
+                continue;
+            }
+            // A stage waits for the tasks of others, not for their futures: polling a long chain of those would overflow the stack.
+            let work =
+                work_on(Arc::clone(&self.work), Arc::clone(stage), earlier.clone(), Arc::clone(&saving));
+            let task = AbortOnDropHandle::new(tokio::spawn(work));
+            let ended =
+                task.map(|done| done.unwrap_or_else(|_| Err(Cause::Cancelled("running a stage").into())));
+            earlier.insert(stage.stage, ended.boxed().shared());
+        }
+        // With more than 30 stages, `try_join_all` would tell a failure only when the stages before it have ended.
+        earlier.values().cloned().collect::<FuturesUnordered<_>>().try_collect::<Vec<_>>().await?;
+        self.work.stage(self.target.stage, &earlier).await
+    }
+
     /// Tells clients of all steps, so that they can show how many are left.
     fn announce(&self) {
         for stage in &self.stages {
-            let steps = stage.steps.iter().filter(|step| step.operation != Operation::Configure);
-            steps.for_each(|step| self.work.journal.announce(&step.title, &step::identity(stage, step)));
+            working(stage).for_each(|step| {
+                self.work.journal.announce(&step.title, &step::identity(&self.work, stage, step))
+            });
         }
     }
 }
 
+/// The steps of a stage that make a layer.
+pub(crate) fn working(stage: &Evaluated) -> impl Iterator<Item = &Step> {
+    stage.steps.iter().filter(|step| step.operation != Operation::Configure)
+}
+
 /// Runs the steps of one stage.
-async fn work_on(work: Arc<Work>, stage: Arc<Evaluated>, earlier: Earlier) -> Result<Arc<Finished>> {
+async fn work_on(
+    work: Arc<Work>,
+    stage: Arc<Evaluated>,
+    earlier: Earlier,
+    saving: Arc<Saving>,
+) -> Result<Arc<Finished>> {
     let mut so_far = begin(&work, &stage, &earlier).await?;
+    let mut recalled = (0..).map(|at| saving.steps.get(&(stage.stage, at)).copied());
     for step in &stage.steps {
         if step.operation != Operation::Configure {
-            so_far.add(&work, &stage, step, &earlier).await.map_err(|error| error.at(step.lines))?;
+            let added = so_far.add(&work, &stage, step, &earlier, recalled.next().flatten());
+            added.await.map_err(|error| error.at(step.lines))?;
         }
         if let Some(history) = &step.history {
             let time = work.epoch.or(so_far.created).unwrap_or(Timestamp::UNIX_EPOCH);
@@ -115,9 +152,31 @@ async fn work_on(work: Arc<Work>, stage: Arc<Evaluated>, earlier: Earlier) -> Re
 }
 
 impl Finished {
-    async fn add(&mut self, work: &Work, stage: &Evaluated, step: &Step, earlier: &Earlier) -> Result<()> {
-        let below = Below { stage, name: work.name(stage.stage), layers: &self.layers, earlier };
-        let made = step::perform(work, below, step).await?;
+    /// Adds a step. `recalled` is what a cache tells of the stages that it reads, if they do not run.
+    async fn add(
+        &mut self,
+        work: &Work,
+        stage: &Evaluated,
+        step: &Step,
+        earlier: &Earlier,
+        recalled: Option<Read>,
+    ) -> Result<()> {
+        let below = Below { stage, layers: &self.layers, earlier };
+        let (made, key) = match recalled {
+            Some(read) => step::take(work, below, step, read.files).await?,
+            None => step::perform(work, below, step).await?,
+        };
+        // The step has waited for the stages that it reads.
+        let definition = |id| Some(earlier.get(&id)?.peek()?.as_ref().ok()?.definition);
+        self.definition =
+            match recalled.map(|read| read.key).or_else(|| read_key(work, &step.operation, definition)) {
+                Some(read) => {
+                    self.reads.insert(read, key.files());
+                    self.definition.then_reading(work, below, &step.operation, read)
+                }
+                None => self.definition.then(&key.own),
+            };
+        self.steps.push(key.digest);
         self.created = Some(made.created);
         self.layers = made.layers;
         Ok(())
@@ -133,7 +192,7 @@ async fn begin(work: &Work, stage: &Evaluated, earlier: &Earlier) -> Result<Fini
     }
     let Some(base) = work.images.of(&stage.from, &stage.platform).await? else {
         let mut finished = Finished::default();
-        finished.add(work, stage, &all_files(stage), earlier).await?;
+        finished.add(work, stage, &all_files(stage), earlier, None).await?;
         return Ok(finished);
     };
     work.journal.begin(&stage.from_title, &stage.platform.to_string()).cached();
@@ -143,11 +202,13 @@ async fn begin(work: &Work, stage: &Evaluated, earlier: &Earlier) -> Result<Fini
         layers: base.layers.clone(),
         history: base.config.history.clone().unwrap_or_default(),
         created: base.config.created.as_deref().and_then(|time| time.parse().ok()),
+        definition: Definition::of(&base.layers),
+        ..Finished::default()
     })
 }
 
 /// A stage that begins with a context of files has all of them in its first layer.
-fn all_files(stage: &Evaluated) -> Step {
+pub(crate) fn all_files(stage: &Evaluated) -> Step {
     let selection = Selection::Path("/".to_owned());
     let operation = Operation::Copy(Copy {
         items: vec![Item::Files { from: stage.from.clone(), selection, unpack: false }],

@@ -2,35 +2,36 @@
 
 mod key;
 
-pub(crate) use key::Known;
-use key::{Key, Since};
+use key::Since;
+pub(crate) use key::{Key, Known, selected};
 
 use crate::bases::blocking;
-use crate::error::{Cause, Result};
+use crate::error::{Cause, Error, Result};
 use crate::fetch::{self, Fetched};
-use crate::files::copy::{self, Input, Layer};
+use crate::files::copy::{self, CopyError, Input, Layer};
 use crate::files::times::Rewrite;
-use crate::files::tree::Tree;
+use crate::files::tree::{Tree, TreeError};
 use crate::journal::Entry;
 use crate::run;
 use crate::work::{Earlier, Work};
 use futures_util::future::try_join_all;
-use gantry_dockerfile::{Evaluated, Item, MountKind, Operation, Source, Step};
+use gantry_dockerfile::ignore::Patterns;
+use gantry_dockerfile::{Evaluated, Item, MountKind, Operation, Run, Source, Step};
 use gantry_images::Draft;
 use gantry_images::catalog::{LayerRef, StepRecord};
 use gantry_linux::root::FileTime;
+use gantry_model::digest::Digest;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// What is below a step, and around it.
 #[derive(Clone, Copy)]
 pub(crate) struct Below<'a> {
     pub stage: &'a Evaluated,
-    /// Name of the stage.
-    pub name: &'a str,
     pub layers: &'a [LayerRef],
     pub earlier: &'a Earlier,
 }
@@ -57,41 +58,76 @@ pub(crate) fn sources(operation: &Operation) -> impl Iterator<Item = &Source> {
 }
 
 /// What tells a step from others with the same title.
-pub(crate) fn identity(stage: &Evaluated, step: &Step) -> String {
-    format!("{} {:?} {:?}", stage.platform, stage.stage, step.lines)
+pub(crate) fn identity(work: &Work, stage: &Evaluated, step: &Step) -> String {
+    let again = if work.is_repeated.load(Ordering::Relaxed) { " again" } else { "" };
+    format!("{} {:?} {:?}{again}", stage.platform, stage.stage, step.lines)
 }
 
 /// Finds the result of a step, or makes it.
-pub(crate) async fn perform(work: &Work, below: Below<'_>, step: &Step) -> Result<StepRecord> {
-    if let Operation::Run(command) = &step.operation {
-        run::check(command, &work.request.surroundings)?;
-    }
+pub(crate) async fn perform(work: &Work, below: Below<'_>, step: &Step) -> Result<(StepRecord, Key)> {
+    check(work, step)?;
     // A step begins when all that it needs is there.
     let trees = read(work, below, &step.operation).await?;
-    let entry = work.journal.begin(&step.title, &identity(below.stage, step));
+    let entry = work.journal.begin(&step.title, &identity(work, below.stage, step));
     let found = match look_up(work, below, step, trees, &entry).await {
         Ok(found) => found,
         Err(error) => return entry.done(Err(error)),
     };
-    let key = found.key.digest;
-    let _turn = work.builder.inner.steps.of(&key).lock_owned().await;
-    let images = &work.builder.inner.images;
-    if !work.request.fresh.has(below.name) {
-        let known = match images.step(&key) {
-            None => work.foreign_step(&key, below.layers, &step.title, &entry).await,
-            known => known,
-        };
-        if let Some(record) = known {
-            entry.cached();
-            work.done(key);
-            return Ok(record);
-        }
+    let _turn = work.builder.inner.steps.of(&found.key.digest).lock_owned().await;
+    if let Some(record) = known(work, below, step, &found.key, &entry).await {
+        entry.cached();
+        return Ok((record, found.key));
     }
     let made = make(work, below, step, found, &entry).await;
-    if made.is_ok() {
-        work.done(key);
-    }
     entry.done(made)
+}
+
+/// Finds the result of a step whose stages do not run. `files` is the digest of what it would read from them.
+pub(crate) async fn take(
+    work: &Work,
+    below: Below<'_>,
+    step: &Step,
+    files: Digest,
+) -> Result<(StepRecord, Key)> {
+    let key = Key::with_files(work, below, &step.operation, files);
+    let entry = work.journal.begin(&step.title, &identity(work, below.stage, step));
+    let _turn = work.builder.inner.steps.of(&key.digest).lock_owned().await;
+    let Some(record) = known(work, below, step, &key, &entry).await else {
+        entry.output(
+            true,
+            b"the cache can't give this result, so the stages that it was to save will run\n".to_vec(),
+        );
+        return Err(Cause::NotInCache.into());
+    };
+    entry.cached();
+    Ok((record, key))
+}
+
+/// The key that a step would have.
+pub(crate) async fn key(work: &Work, below: Below<'_>, step: &Step, entry: &Entry) -> Result<Key> {
+    let trees = read(work, below, &step.operation).await?;
+    Ok(look_up(work, below, step, trees, entry).await?.key)
+}
+
+/// Refuses a command that wants more than the build allows, also if its result is known.
+pub(crate) fn check(work: &Work, step: &Step) -> Result<()> {
+    match &step.operation {
+        Operation::Run(command) => run::check(command, &work.request.surroundings),
+        _ => Ok(()),
+    }
+}
+
+/// The result of an earlier build, here or elsewhere, if this build may use it.
+async fn known(work: &Work, below: Below<'_>, step: &Step, key: &Key, entry: &Entry) -> Option<StepRecord> {
+    if work.request.fresh.has(work.name(below.stage.stage)) {
+        return None;
+    }
+    let record = match work.builder.inner.images.step(&key.digest) {
+        None => work.foreign_step(&key.digest, below.layers, &step.title, entry).await?,
+        Some(record) => record,
+    };
+    work.done(key.digest);
+    Some(record)
 }
 
 /// What a step needs, and the key that follows from it.
@@ -103,8 +139,22 @@ struct Found {
 
 async fn look_up(work: &Work, below: Below<'_>, step: &Step, trees: Trees, entry: &Entry) -> Result<Found> {
     let fetched = fetch::find(work, &step.operation, entry).await?;
-    let key = Key::of(work, below, &step.operation, &trees, &fetched).await?;
+    let key = Key::of(work, below, &step.operation, &trees, &fetched).await;
+    let key = key.map_err(|error| explain(error, &step.operation, &work.request.options.ignored))?;
     Ok(Found { trees, fetched, key })
+}
+
+/// Says why a file of the context is missing, if `.dockerignore` is the reason.
+fn explain(error: Error, operation: &Operation, ignored: &Patterns) -> Error {
+    match error.cause() {
+        Cause::Files(CopyError::Tree(TreeError::NotFound(path)))
+            if sources(operation).all(|source| matches!(source, Source::Context | Source::Scratch))
+                && ignored.matches(path.to_string_lossy().trim_start_matches('/')) =>
+        {
+            Cause::Ignored(path.clone()).into()
+        }
+        _ => error,
+    }
 }
 
 async fn read(work: &Work, below: Below<'_>, operation: &Operation) -> Result<Trees> {
@@ -117,7 +167,13 @@ async fn read(work: &Work, below: Below<'_>, operation: &Operation) -> Result<Tr
     Ok(trees)
 }
 
-async fn make(work: &Work, below: Below<'_>, step: &Step, found: Found, entry: &Entry) -> Result<StepRecord> {
+async fn make(
+    work: &Work,
+    below: Below<'_>,
+    step: &Step,
+    found: Found,
+    entry: &Entry,
+) -> Result<(StepRecord, Key)> {
     let Found { trees, fetched, key } = found;
     let images = Arc::clone(&work.builder.inner.images);
     let folders = images.folders_of(below.layers);
@@ -127,9 +183,10 @@ async fn make(work: &Work, below: Below<'_>, step: &Step, found: Found, entry: &
         Operation::Run(command) => {
             let around = run::Around::of(work, &command, &trees).await?;
             // The command has its own copy of the host's files now, so later changes do not count.
-            let key = key.after(key.since(work, &step.operation, &trees).await);
+            let since = key.since(work, &step.operation, &trees).await;
+            let draft = with_working_dir(&command, &folders, draft).await?;
             let ran = run::run(work, &command, &folders, draft, around, entry).await;
-            (ran.map_err(|error| run::explain(error, &below.stage.platform))?, key)
+            (ran.map_err(|error| run::explain(error, &below.stage.platform))?, key.after(since))
         }
         other => {
             let whole = fetched.into_iter().map(|fetched| fetched.whole(work));
@@ -143,12 +200,28 @@ async fn make(work: &Work, below: Below<'_>, step: &Step, found: Found, entry: &
             }
         }
     };
-    let (layers, title) = (below.layers.to_vec(), step.title.clone());
+    let (layers, title, digest) = (below.layers.to_vec(), step.title.clone(), key.digest);
     let keep = move || {
         rewrite.apply(&draft.upper(), begun)?;
-        Ok(images.keep_draft(draft, &layers, key, title)?)
+        Ok(images.keep_draft(draft, &layers, digest, title)?)
     };
-    blocking("keeping a layer", keep).await
+    let record = blocking("keeping a layer", keep).await?;
+    work.done(digest);
+    Ok((record, key))
+}
+
+/// Makes the working directory of a command for its user, if the image lacks it. The runtime would make it for root.
+async fn with_working_dir(run: &Run, below: &[PathBuf], draft: Draft) -> Result<Draft> {
+    if run.user.is_empty() {
+        return Ok(draft);
+    }
+    let (path, user, below) = (run.working_dir.clone(), run.user.clone(), below.to_vec());
+    let make = move || {
+        let layer = Layer { upper: &draft.upper(), below: &below, has_own_files: false };
+        copy::make_folder(&path, Some(&user), &layer)?;
+        Ok(draft)
+    };
+    blocking("making the working directory", make).await
 }
 
 /// Does what needs no process.
@@ -156,7 +229,7 @@ fn write(
     operation: &Operation,
     (trees, fetched): (&Trees, &[Fetched]),
     folders: &[PathBuf],
-    draft: Draft,
+    mut draft: Draft,
     has_own_files: bool,
 ) -> Result<Draft> {
     let upper = draft.upper();
@@ -167,7 +240,7 @@ fn write(
                 command.items.iter().zip(fetched).map(|(item, fetched)| Ready::of(item, trees, fetched));
             let sources = sources.collect::<Result<Vec<_>>>()?;
             let inputs: Vec<Input<'_>> = sources.iter().map(Ready::input).collect();
-            copy::copy(command, &inputs, &layer)?;
+            draft.known = copy::copy(command, &inputs, &layer)?;
         }
         Operation::MakeFolder { path, owner } => copy::make_folder(path, owner.as_deref(), &layer)?,
         Operation::Configure | Operation::Run(_) => {}

@@ -2,7 +2,9 @@
 
 use crate::Builder;
 use crate::bases::blocking;
+use crate::definition::Definition;
 use crate::error::{Cause, Error, Result};
+use crate::fetch::Fetched;
 use crate::files::contexts::Context;
 use crate::files::times::Rewrite;
 use crate::files::tree::Tree;
@@ -14,12 +16,13 @@ use crate::sources::{Cells, Images};
 use futures_util::future::{BoxFuture, Shared};
 use gantry_dockerfile::{Demand, Operation, Source, StageId};
 use gantry_images::catalog::LayerRef;
-use gantry_images::oci::History;
+use gantry_images::oci::{History, StageReads};
 use gantry_images::{ForeignCache, Hold};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 
@@ -36,8 +39,12 @@ pub(crate) struct Work {
     /// What is needed of each context.
     demands: BTreeMap<Source, Demand>,
     contexts: Cells<Source, Context>,
+    /// What the items of `ADD` have brought from elsewhere.
+    pub fetched: Cells<String, Fetched>,
     /// Caches outside this node, opened when a step is not known here.
     pub caches: OnceCell<Vec<ForeignCache>>,
+    /// Whether the build has begun again. Its steps are then new ones for clients, who show nothing more of a step that has ended.
+    pub is_repeated: AtomicBool,
     /// Keys of the steps that are done.
     done: Mutex<Vec<Digest>>,
     /// Layers that no record names yet must stay.
@@ -52,6 +59,11 @@ pub(crate) struct Finished {
     pub layers: Vec<LayerRef>,
     pub history: Vec<History>,
     pub created: Option<Timestamp>,
+    pub definition: Definition,
+    /// The keys of the steps that have made its layers.
+    pub steps: Vec<Digest>,
+    /// What they have read from other stages.
+    pub reads: StageReads,
 }
 
 /// Stages that come earlier in the file, as far as they are needed.
@@ -75,7 +87,9 @@ impl Work {
             names,
             demands,
             contexts: Cells::new(),
+            fetched: Cells::new(),
             caches: OnceCell::new(),
+            is_repeated: AtomicBool::new(false),
             done: Mutex::default(),
             hold: Arc::new(hold),
         }

@@ -71,13 +71,13 @@ pub trait Backend: Send + Sync + 'static {
         let _ = (build, failure);
     }
 
-    /// Gets the record of a build that has ended; not told of builds by which clients only ask something.
-    fn ended(&self, record: Record) -> impl Future<Output = ()> + Send {
-        let _ = record;
-        async {}
+    /// Gets the record of a build when it begins, and again with its news when it has ended. Builds by which clients only ask something
+    /// have none.
+    fn record(&self, record: Record, news: Vec<Event>) {
+        let _ = (record, news);
     }
 
-    /// Builds that have ended, the latest first.
+    /// Records of builds, the latest first.
     fn history(&self, query: Query) -> impl Future<Output = Result<Vec<Record>, Failure>> + Send {
         let _ = query;
         async { Ok(Vec::new()) }
@@ -93,7 +93,7 @@ pub trait Backend: Send + Sync + 'static {
         async { Err(Failure::unsupported("there is no history of builds")) }
     }
 
-    /// The news of a build that has ended, for `buildx history logs`. A backend gets them by watching the build's progress itself.
+    /// The news of a build that has ended, for `buildx history logs`.
     fn replay(&self, build: &str) -> impl Future<Output = Option<Vec<Event>>> + Send {
         let _ = build;
         async { None }

@@ -6,6 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use gantry_model::digest::Digest;
 use prost::Message as _;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 use std::error::Error;
 use std::fmt;
@@ -123,6 +125,20 @@ impl fmt::Display for Failure {
 }
 
 impl Error for Failure {}
+
+/// In a file, a failure is the message that clients get, in base64.
+impl Serialize for Failure {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        out.serialize_str(&STANDARD.encode(self.to_wire().encode_to_vec()))
+    }
+}
+
+impl<'de> Deserialize<'de> for Failure {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Failure, D::Error> {
+        let bytes = STANDARD.decode(String::deserialize(from)?).map_err(D::Error::custom)?;
+        Wire::decode(bytes.as_slice()).map(Failure::from_wire).map_err(D::Error::custom)
+    }
+}
 
 impl From<Failure> for Status {
     fn from(failure: Failure) -> Status {

@@ -1,4 +1,4 @@
-//! The history has a record of each build that has ended. The backend keeps it, as long as it likes.
+//! The history has a record of each build that runs or has ended. The backend keeps it, as long as it likes.
 
 use crate::failure::Failure;
 use crate::proto::moby::buildkit::v1::build_history_event::Type;
@@ -8,11 +8,12 @@ use crate::proto::moby::buildkit::v1::{
 use crate::status::moment;
 use gantry_model::build::Step;
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
 /// What is kept of a build. Its options are not printed, since people put passwords into build arguments.
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     /// The id that the client chose.
     pub build: String,
@@ -47,7 +48,7 @@ impl fmt::Debug for Record {
 }
 
 /// Numbers of steps.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Steps {
     /// All of them.
     pub total: u32,
@@ -68,13 +69,13 @@ impl Steps {
     }
 }
 
-/// Which records a client wants.
+/// Which records a client wants. Clients also send filters, but apply those themselves.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Query {
     /// One build.
     pub build: Option<String>,
-    /// Conditions in BuildKit's words: `status=error`, `startedAt>2026-01-01T00:00:00Z`.
-    pub filters: Vec<String>,
+    /// Only builds that have not ended.
+    pub only_running: bool,
     /// At most so many.
     pub limit: Option<u32>,
 }
@@ -94,8 +95,9 @@ impl From<BuildHistoryRequest> for Query {
     fn from(request: BuildHistoryRequest) -> Query {
         Query {
             build: Some(request.r#ref).filter(|build| !build.is_empty()),
-            filters: request.filter,
-            limit: u32::try_from(request.limit).ok().filter(|limit| *limit > 0),
+            only_running: request.active_only,
+            // A limit before the client's filters would hide records that match.
+            limit: u32::try_from(request.limit).ok().filter(|limit| *limit > 0 && request.filter.is_empty()),
         }
     }
 }

@@ -16,6 +16,8 @@ use tokio_util::sync::CancellationToken;
 const ENOUGH: usize = 1 << 20;
 /// Queued bytes from which on output is thrown away.
 const TOO_MUCH: usize = 8 << 20;
+/// So many bytes of a build's news are kept after it, beside its steps.
+const KEPT: usize = 2 << 20;
 /// Bytes that a client gets in one message; old clients take 4 MiB.
 const BATCH: usize = 512 << 10;
 /// How long news waits for more, so that they share a message.
@@ -30,6 +32,8 @@ const MOST_READERS: usize = 8;
 
 /// What a client reads in place of output that was thrown away.
 const LOST: &[u8] = b"\n[output is missing here: it came faster than it was read]\n";
+/// What stands in place of the beginning of a long build's output.
+const NOT_KEPT: &[u8] = b"[earlier output of this build is not kept]\n";
 
 /// The error of a step that was stopped. Clients print CANCELED in place of ERROR when a step's error ends so.
 pub const CANCELED: &str = "context canceled";
@@ -214,7 +218,7 @@ fn cost(event: &Event) -> usize {
         }
 }
 
-/// One who watches a build: a client, or a backend that keeps the news for its history.
+/// One who watches a build: a client, or the history.
 pub struct Watcher {
     hub: Arc<Hub>,
     id: u64,
@@ -240,6 +244,27 @@ impl Watcher {
                 () = self.hub.closed.cancelled() => {}
             }
         }
+    }
+
+    /// Reads all news. Gives the last word on each step, and the end of the rest.
+    pub(crate) async fn summary(mut self) -> Vec<Event> {
+        let (mut kept, mut size, mut lost) = (VecDeque::new(), 0, None);
+        while let Some(events) = self.next().await {
+            for event in events.into_iter().filter(|event| !matches!(event, Event::Step(_))) {
+                size += cost(&event);
+                kept.push_back(event);
+            }
+            while size > KEPT
+                && let Some(oldest) = kept.pop_front()
+            {
+                size -= cost(&oldest);
+                if let Event::Output(output) = oldest {
+                    lost = Some(Event::Output(Output { data: NOT_KEPT.to_vec(), ..output }));
+                }
+            }
+        }
+        let steps = self.hub.lock().steps.clone();
+        steps.into_iter().map(Event::Step).chain(lost).chain(kept).collect()
     }
 
     fn take(&self) -> Vec<Event> {
@@ -326,6 +351,22 @@ mod tests {
         progress.close(Timestamp::UNIX_EPOCH);
         let events = rest(watcher).await;
         assert!(events.iter().any(|event| matches!(event, Event::Output(output) if output.data == LOST)));
+    }
+
+    #[tokio::test]
+    async fn a_summary_has_all_steps_and_the_end_of_the_output() {
+        let progress = Progress::default();
+        let summary = tokio::spawn(progress.watch().unwrap().summary());
+        progress.send(Event::Step(step("a", false)));
+        for size in (1..=20).map(|number| number * 20_000) {
+            progress.room().await;
+            progress.send(output(size));
+        }
+        progress.close(Timestamp::UNIX_EPOCH);
+        let news = summary.await.unwrap();
+        assert!(matches!(&news[..], [Event::Step(_), Event::Output(first), ..] if first.data == NOT_KEPT));
+        assert_eq!(news.last(), Some(&output(400_000)));
+        assert!(news[2..].iter().map(cost).sum::<usize>() <= KEPT);
     }
 
     #[tokio::test]

@@ -7,6 +7,8 @@
 //! this node, for a day after the last one. A volume has the history of its size, while running containers mount it.
 
 mod file;
+
+pub(crate) use file::replace;
 mod machine;
 mod volumes;
 

@@ -310,6 +310,8 @@ async fn open(
     let history = History::open(settings.data_root.join("history"));
     let panel = Access::open(&settings.data_root, &settings.panel)?;
     let node = open_builds(&settings, &id, &engine, &images, &puller, &networks).await?;
+    let records = settings.data_root.join(BUILDS).join("history");
+    let builds = blocking("reading the history of builds", move || Tenants::open(records)).await?;
     let migrations = gantry_migration::Migrations::new(gantry_migration::Node {
         id: id.clone(),
         folder: settings.data_root.clone(),
@@ -337,7 +339,7 @@ async fn open(
         cluster,
         migrations,
         node,
-        builds: Tenants::default(),
+        builds,
         registry,
         clients,
         history,
@@ -372,6 +374,9 @@ async fn open_engine(
     Ok((images, networks, engine))
 }
 
+/// The builder's folder in the data root. Only the daemon's user can enter it.
+const BUILDS: &str = "builds";
+
 /// Opens the builder, with what its builds need.
 async fn open_builds(
     settings: &Settings,
@@ -381,7 +386,7 @@ async fn open_builds(
     puller: &Arc<Puller>,
     networks: &Arc<Networks>,
 ) -> Result<Node, StartError> {
-    let folder = settings.data_root.join("builds");
+    let folder = settings.data_root.join(BUILDS);
     let config = BuilderConfig { folder: folder.clone(), registries: Arc::clone(puller.registries()) };
     let (own_engine, own_images) = (engine.clone(), Arc::clone(images));
     let builder =

@@ -20,7 +20,7 @@ use crate::client::{Access, Client, Registries, RegistryAuth};
 use crate::error::{Error, Result};
 use crate::lease::Lease;
 use crate::oci::{
-    CachedStep, Descriptor, ImageConfig, MAX_MANIFEST, OCI_CONFIG, RootFs, RunConfig, chain_ids,
+    CachedStep, Descriptor, ImageConfig, MAX_MANIFEST, OCI_CONFIG, RootFs, RunConfig, StageReads, chain_ids,
 };
 use crate::progress::ProgressSink;
 use crate::store::Store;
@@ -98,6 +98,7 @@ impl Store {
     pub fn pack_cache(
         self: &Arc<Self>,
         keys: &[Digest],
+        reads: StageReads,
         outside: impl Fn(Digest) -> Digest,
     ) -> Result<PackedCache> {
         let lease = self.narrow_lease();
@@ -137,6 +138,7 @@ impl Store {
             config: Some(RunConfig::default()),
             rootfs: RootFs { diff_ids, ..RootFs::default() },
             cache: Some(steps),
+            reads,
             ..ImageConfig::default()
         };
         let (config, config_size) = self.put_config(&config)?;

@@ -244,7 +244,14 @@ pub struct ImageConfig {
     /// Gantry: the steps that made layers of this image, for builds on other nodes.
     #[serde(rename = "gantry.cache", default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<Vec<CachedStep>>,
+    /// Gantry: what those steps have read from other stages.
+    #[serde(rename = "gantry.cache.reads", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub reads: StageReads,
 }
+
+/// The digests of files that steps have read from other stages. A key is the digest of which files they were, and of how their
+/// stages are defined.
+pub type StageReads = BTreeMap<Digest, Digest>;
 
 /// A step of a build that made one of an image's layers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,6 +23,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// A commit of a repository.
+#[derive(Clone)]
 pub(crate) struct Commit {
     git: Git,
     caller: Caller,

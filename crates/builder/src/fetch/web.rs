@@ -28,6 +28,7 @@ const PIECE: usize = 128 * 1024;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A file that was downloaded.
+#[derive(Clone)]
 pub(crate) struct File {
     context: Arc<Context>,
     /// The digest of its bytes.

@@ -21,6 +21,7 @@ use super::selection::{Match, Object, Scope, Sieve, matches};
 use super::tree::{End, Place, Tree, TreeError};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Copy, Item, Mode, Selection};
+use gantry_images::pack::KnownFiles;
 use gantry_images::unpack::UnpackError;
 use gantry_linux::root::FileTime;
 use std::ffi::{OsStr, OsString};
@@ -105,13 +106,14 @@ pub enum Input<'a> {
 const DOWNLOADED: u32 = 0o600;
 const WRITTEN: u32 = 0o644;
 
-/// Writes the files of a `COPY` or `ADD` into a layer. There is one input for each item.
+/// Writes the files of a `COPY` or `ADD` into a layer. There is one input for each item. Gives the files whose content is known
+/// without a look, as long as the inputs exist.
 ///
 /// Files of the source and of the layer may share their inodes, so nobody may write to them in place.
 ///
 /// # Errors
 /// After an error the layer is not complete. The caller throws it away.
-pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<()> {
+pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<KnownFiles> {
     let mut copier = Copier::new(copy, layer)?;
     for (index, item) in copy.items.iter().enumerate() {
         let input = inputs.get(index).copied().unwrap_or(Input::Nothing);
@@ -141,7 +143,7 @@ pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<()> 
             _ => return Err(CopyError::NoInput(index)),
         }
     }
-    Ok(())
+    Ok(copier.writer.known)
 }
 
 /// Copies a file, or a folder with its mode and owner, into a plain folder that somebody will write to.
@@ -205,7 +207,8 @@ impl<'a> Copier<'a> {
         let image = layer.image()?;
         let owner = copy.owner.as_deref().map(|owner| owner::resolve(&image, owner)).transpose()?;
         let mode = match &copy.mode {
-            Some(Mode::Exact(mode)) => mode & 0o777,
+            // Docker makes them under a mask of 022.
+            Some(Mode::Exact(mode)) => mode & 0o755,
             _ => 0o755,
         };
         let new = Attributes { owner, mode, ..Attributes::default() };

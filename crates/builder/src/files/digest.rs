@@ -166,8 +166,7 @@ fn of_records(index: &Index, mut numbers: Range<usize>, depth: usize) -> Result<
             }
             _ => None,
         };
-        let name = record.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-        add(list.get_or_insert_default(), OsStr::from_bytes(name), &record.digest, content.as_ref());
+        add(list.get_or_insert_default(), record.name(), &record.digest, content.as_ref());
     }
     Ok(list.map(Hasher::finish))
 }

@@ -31,7 +31,7 @@ pub enum Object {
 /// All that a selection matches, in order.
 ///
 /// # Errors
-/// A source without wildcards must exist.
+/// A source without wildcards must exist, and so must the folder in which wildcards begin.
 pub fn matches(tree: &Tree, selection: &Selection) -> Result<Vec<Match>> {
     match selection {
         Selection::Path(path) => Ok(vec![found(tree, Path::new(path))?]),
@@ -65,7 +65,7 @@ fn found(tree: &Tree, path: &Path) -> Result<Match> {
 
 fn matching(tree: &Tree, wildcard: &Wildcard) -> Result<Vec<Match>> {
     let mut matches = Vec::new();
-    if let Ok(Match { what: Object::Folder(folder), .. }) = found(tree, Path::new(&wildcard.folder)) {
+    if let Object::Folder(folder) = found(tree, Path::new(&wildcard.folder))?.what {
         look_for(tree, wildcard, &folder, "", 1, &mut matches)?;
     }
     Ok(matches)

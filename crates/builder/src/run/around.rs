@@ -30,12 +30,12 @@ pub(crate) struct Around {
     caches: Vec<(String, caches::Guard)>,
 }
 
-/// What the files that a command can see say for its key.
+/// What the files that a command can see say for its key. Of a cache, only those count that it begins with.
 pub(crate) fn digest_of_mounts(run: &Run, trees: &Trees) -> Result<String> {
     let mut text = String::new();
     for mount in &run.mounts {
-        if let MountKind::Bind { from, path } = &mount.kind
-            && let Some(tree) = trees.get(from)
+        if let MountKind::Bind { from, path } | MountKind::Cache { from, path, .. } = &mount.kind
+            && let Some(tree) = trees.get(from).filter(|_| *from != Source::Scratch)
         {
             text += &format!("{}={}\n", mount.target, digest::of_path(tree, path)?);
         }
@@ -101,6 +101,7 @@ impl Around {
             }
             MountKind::Secret { id, variable, required } => {
                 let Some(data) = work.inputs.secret(id).await? else {
+                    self.env.extend(variable.iter().map(|variable| format!("{variable}=")));
                     return if *required { Err(missing("secret", id)) } else { Ok(()) };
                 };
                 if let Some(variable) = variable {

@@ -1,24 +1,23 @@
 //! A step's key is the digest of everything that decides its result. The results of earlier builds are found by it.
 
-use super::{Below, Trees};
+use super::{Below, Trees, sources};
 use crate::Builder;
 use crate::bases::blocking;
 use crate::error::Result;
 use crate::fetch::Fetched;
 use crate::files::digest;
-use crate::files::times::Rewrite;
 use crate::files::tree::Origin;
 use crate::request::Surroundings;
 use crate::run;
 use crate::work::Work;
-use gantry_dockerfile::{Copy, Item, Operation};
+use gantry_dockerfile::{Item, MountKind, Operation};
 use gantry_model::digest::Digest;
 use jiff::Timestamp;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Changes whenever the same step gives another result than before.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 /// So many digests are remembered. They are a few megabytes.
 const MOST: usize = 20_000;
 
@@ -50,14 +49,16 @@ impl Known {
 }
 
 /// The key of a step.
-pub(super) struct Key {
+pub(crate) struct Key {
     pub digest: Digest,
+    /// The digest of the step alone, without the layers below it.
+    pub own: Digest,
     files: Reading,
 }
 
 /// One look at the files that a step reads.
 struct Reading {
-    digests: String,
+    digest: Digest,
     trails: Vec<u64>,
 }
 
@@ -71,42 +72,55 @@ pub(super) enum Since {
 }
 
 impl Key {
-    pub async fn of(
+    /// Reads the files of a step for its key.
+    pub(super) async fn of(
         work: &Work,
         below: Below<'_>,
         operation: &Operation,
         trees: &Trees,
         fetched: &[Fetched],
     ) -> Result<Key> {
-        let layers: Vec<String> = below.layers.iter().map(|layer| layer.diff_id.to_string()).collect();
-        let fetched: Vec<String> = fetched.iter().map(Fetched::identity).collect();
+        Ok(Key::new(work, below, operation, read(&work.builder, operation, trees).await?, fetched))
+    }
+
+    /// The key of a step that reads only stages, by the digest of their files.
+    pub fn with_files(work: &Work, below: Below<'_>, operation: &Operation, digest: Digest) -> Key {
+        Key::new(work, below, operation, Reading { digest, trails: Vec::new() }, &[])
+    }
+
+    /// The digest of the files that the step reads.
+    pub fn files(&self) -> Digest {
+        self.files.digest
+    }
+
+    fn new(work: &Work, below: Below<'_>, operation: &Operation, files: Reading, fetched: &[Fetched]) -> Key {
+        let fetched: Vec<String> =
+            fetched.iter().map(Fetched::identity).filter(|id| !id.is_empty()).collect();
         let around = match operation {
             Operation::Run(_) => around(&work.request.surroundings),
             _ => String::new(),
         };
-        let files = read(&work.builder, operation, trees).await?;
-        let rewrite = match work.rewrite(operation) {
-            Rewrite::Nothing => String::new(),
-            rewrite => format!("\n{rewrite:?}"),
-        };
         let text = format!(
-            "{VERSION}\n{}\n{}\n{}\n{around}\n{}\n{}{rewrite}",
+            "{VERSION}\n{}\n{}\n{around}\n{}\n{}\n{:?}",
             below.stage.platform,
-            layers.join(" "),
             operation.key().unwrap_or_default(),
             fetched.join("\n"),
-            files.digests
+            files.digest,
+            work.rewrite(operation)
         );
-        Ok(Key { digest: work.tenant().turn(Digest::of(text.as_bytes())), files })
+        let own = Digest::of(text.as_bytes());
+        let layers: Vec<String> = below.layers.iter().map(|layer| layer.diff_id.to_string()).collect();
+        let digest = Digest::of(format!("{}\n{own}", layers.join(" ")).as_bytes());
+        Key { digest: work.tenant().turn(digest), own, files }
     }
 
     /// Looks at the files again. Only folders of the host can change.
-    pub async fn since(&self, work: &Work, operation: &Operation, trees: &Trees) -> Since {
+    pub(super) async fn since(&self, work: &Work, operation: &Operation, trees: &Trees) -> Since {
         if trees.values().all(|tree| tree.origin() != Origin::Foreign) {
             return Since::Nothing;
         }
         match read(&work.builder, operation, trees).await {
-            Ok(now) if now.digests != self.files.digests => Since::Changed,
+            Ok(now) if now.digest != self.files.digest => Since::Changed,
             Ok(now) if now.trails != self.files.trails => Since::Touched,
             Ok(_) => Since::Nothing,
             // What was there and has gone has changed, too.
@@ -114,12 +128,13 @@ impl Key {
         }
     }
 
-    /// The key under which the result is kept. If nobody can say to which files it belongs, nobody may find it.
-    pub fn after(&self, since: Since) -> Digest {
-        match since {
-            Since::Nothing => self.digest,
-            _ => Digest::of(format!("{} {}", self.digest, Timestamp::now()).as_bytes()),
+    /// The key under which the result is kept. If nobody can say to which files it belongs, nobody may find it, nor what is made of it.
+    pub(super) fn after(self, since: Since) -> Key {
+        if since == Since::Nothing {
+            return self;
         }
+        let unique = Digest::of(format!("{} {}", self.digest, Timestamp::now()).as_bytes());
+        Key { digest: unique, own: unique, ..self }
     }
 }
 
@@ -130,24 +145,39 @@ async fn read(builder: &Builder, operation: &Operation, trees: &Trees) -> Result
     let (builder, operation) = (builder.clone(), operation.clone());
     let read = move || {
         let known = &builder.inner.known;
+        let selected = format!("{} {:?}", selected(&operation), sources(&operation).collect::<Vec<_>>());
         let digests = match &operation {
             Operation::Copy(copy) => {
-                known.of(&selected(copy), &trees, || Ok(digest::of_copy(copy, &trees)?.to_string()))
+                known.of(&selected, &trees, || Ok(digest::of_copy(copy, &trees)?.to_string()))
             }
-            Operation::Run(run) => {
-                known.of(&format!("{:?}", run.mounts), &trees, || run::digest_of_mounts(run, &trees))
-            }
+            Operation::Run(run) => known.of(&selected, &trees, || run::digest_of_mounts(run, &trees)),
             Operation::Configure | Operation::MakeFolder { .. } => Ok(String::new()),
         }?;
-        Ok(Reading { digests, trails: trees.values().filter_map(|tree| tree.trail()).collect() })
+        let trails = trees.values().filter_map(|tree| tree.trail()).collect();
+        Ok(Reading { digest: Digest::of(digests.as_bytes()), trails })
     };
     blocking("comparing files with earlier builds", read).await
 }
 
-/// Which files a copy takes.
-fn selected(copy: &Copy) -> String {
-    let files = copy.items.iter().filter(|item| matches!(item, Item::Files { .. }));
-    format!("{:?} {:?}", files.collect::<Vec<_>>(), copy.exclude)
+/// Which files an operation reads of each of its sources. The sources themselves are not named.
+pub(crate) fn selected(operation: &Operation) -> String {
+    match operation {
+        Operation::Copy(copy) => {
+            let files = copy.items.iter().map(|item| match item {
+                Item::Files { selection, unpack, .. } => Some((selection, unpack)),
+                _ => None,
+            });
+            format!("{:?} {:?}", files.collect::<Vec<_>>(), copy.exclude)
+        }
+        Operation::Run(run) => {
+            let mounts = run.mounts.iter().filter_map(|mount| match &mount.kind {
+                MountKind::Bind { path, .. } | MountKind::Cache { path, .. } => Some((&mount.target, path)),
+                _ => None,
+            });
+            format!("{:?}", mounts.collect::<Vec<_>>())
+        }
+        Operation::Configure | Operation::MakeFolder { .. } => String::new(),
+    }
 }
 
 /// What decides how a command runs besides the Dockerfile. The addresses of further hosts do not, as in BuildKit: they change with

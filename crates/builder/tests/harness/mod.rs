@@ -58,8 +58,11 @@ pub struct Client {
     /// Named contexts.
     pub named: BTreeMap<String, PathBuf>,
     pub secrets: BTreeMap<String, Vec<u8>>,
+    /// Runs when a step asks for a secret: its key is made then, and its command has not begun.
+    pub before_secret: Option<Arc<dyn Fn() + Send + Sync>>,
     pub agent: Option<PathBuf>,
     pub fresh: Fresh,
+    pub cache_from: Vec<gantry_builder::CacheSource>,
     pub surroundings: Surroundings,
     pub arguments: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
@@ -112,6 +115,7 @@ impl Inputs for Session {
     }
 
     fn secret<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Vec<u8>>, Error>> {
+        self.client.before_secret.iter().for_each(|act| act());
         Box::pin(async move { Ok(self.client.secrets.get(id).cloned()) })
     }
 
@@ -265,8 +269,9 @@ impl Lab {
                 .collect(),
             fresh: client.fresh.clone(),
             platform: None,
-            cache_from: Vec::new(),
+            cache_from: client.cache_from.clone(),
             has_cache: false,
+            exports_all_stages: false,
             rewrites_times: false,
             pull: false,
             surroundings: client.surroundings.clone(),

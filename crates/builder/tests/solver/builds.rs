@@ -168,6 +168,21 @@ fn a_failed_command_ends_the_build_and_leaves_nothing() {
 }
 
 #[test]
+fn one_failure_among_many_stages_ends_the_build_at_once() {
+    on_lab(|lab| async move {
+        let idle: String = (0..40).map(|number| format!("FROM scratch AS s{number}\n")).collect();
+        let copies: String = (0..40).map(|number| format!("COPY --from=s{number} / /\n")).collect();
+        let dockerfile = format!(
+            "FROM BASE AS slow\nRUN sleep 1000\n{idle}FROM BASE AS bad\nRUN exit 7\n\
+             FROM BASE\nCOPY --from=slow /bin /a\n{copies}COPY --from=bad /bin /b\n"
+        );
+        let outcome = within(lab.build(&lab.client("many"), &dockerfile)).await;
+        assert!(outcome.error().ends_with("exit code: 7"), "{}", outcome.error());
+        until("all to go", || lab.leftovers().is_empty() && cgroups(&lab) == 0).await;
+    });
+}
+
+#[test]
 fn a_dropped_build_ends_its_processes_and_leaves_nothing() {
     on_lab(|lab| async move {
         let client = lab.client("dropped");

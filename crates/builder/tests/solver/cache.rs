@@ -7,6 +7,7 @@ use gantry_model::build::Event;
 use gantry_model::container::{HostAddress, NetworkMode, Ulimit};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
+use std::sync::Arc;
 
 /// A change between two builds of [`DOCKERFILE`].
 type Change = fn(&mut Client, &mut String);
@@ -143,6 +144,24 @@ fn a_result_belongs_to_the_files_that_its_command_saw() {
 }
 
 #[test]
+fn a_result_is_not_found_if_its_files_changed_and_changed_back_meanwhile() {
+    on_lab(async |lab| {
+        let mut client = lab.client("c");
+        client.ignored = Some(Patterns::default());
+        let (file, copy) = (client.folder.join("f"), client.folder.join("copy"));
+        fs::write(&file, "a").unwrap();
+        client.before_secret = Some(Arc::new(move || {
+            fs::copy(&file, &copy).and_then(|_| fs::rename(&copy, &file)).unwrap();
+        }));
+        let text = "FROM BASE\nRUN --mount=target=/m --mount=type=secret,id=s cat /m/f\n";
+        assert_eq!(build(&lab, &client, text).await.len(), 1);
+        client.before_secret = None;
+        assert_eq!(build(&lab, &client, text).await.len(), 1, "the first result is not found");
+        assert_eq!(build(&lab, &client, text).await.len(), 0);
+    });
+}
+
+#[test]
 fn mounts_have_the_mode_and_the_owner_that_they_are_given() {
     on_lab(async |lab| {
         let mut client = lab.client("c");
@@ -152,5 +171,19 @@ fn mounts_have_the_mode_and_the_owner_that_they_are_given() {
         let text = "FROM BASE\nRUN --mount=type=cache,target=/c true\nUSER 7\n\
             RUN --mount=type=cache,target=/c,uid=7 --mount=source=open,target=/open,rw echo >/c/x && echo >/open/x\n";
         lab.build(&client, text).await.built();
+    });
+}
+
+#[test]
+fn the_files_that_a_cache_mount_begins_with_count() {
+    on_lab(|lab| async move {
+        let client = lab.client("seeded");
+        let dockerfile = "FROM BASE AS seed\nCOPY f /d/f\nFROM BASE\n\
+            RUN --mount=type=cache,from=seed,source=/d,target=/c cp /c/f /seen\n";
+        for content in ["old", "new"] {
+            fs::write(client.folder.join("f"), content).unwrap();
+            let outcome = lab.build(&client, dockerfile).await;
+            assert_eq!(lab.read(outcome.built(), "/seen").as_deref(), Some(content));
+        }
     });
 }

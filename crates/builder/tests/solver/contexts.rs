@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -248,7 +248,17 @@ fn an_archive_is_a_context_until_it_is_dropped() {
     let garbage: &[u8] = b"this is no archive, but it is long enough to be taken for one".repeat(20).leak();
     assert!(sender.contexts.unpack(garbage).is_err());
     assert_eq!(sender.folders(), 0);
-    assert!(Path::new("/etc/passwd").exists());
+}
+
+#[test]
+fn no_name_in_an_archive_leads_out_of_the_context() {
+    let sender = Sender::new();
+    let mut tar = std::process::Command::new("tar");
+    tar.arg("-C").arg(sender.file("")).args(["-cP", "--transform=s,^,../../../,", "z"]);
+    let refusal = sender.contexts.unpack(tar.output().unwrap().stdout.as_slice()).unwrap_err().whole();
+    assert!(refusal.contains("../../../z"), "{refusal}");
+    assert!(!sender.folder.path().join("z").exists());
+    assert_eq!(sender.folders(), 0);
 }
 
 #[test]

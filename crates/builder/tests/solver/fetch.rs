@@ -1,11 +1,13 @@
 //! `ADD` of URLs and git repositories, and contexts behind URLs. These tests need root, and git.
 
+use crate::harness::engine::within;
 use crate::harness::{Lab, on_lab};
 use gantry_builder::Journal;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -94,9 +96,9 @@ fn a_file_behind_a_url_is_downloaded_once_and_asked_for_again() {
         let entry = place.folder().look("a".as_ref()).unwrap().unwrap();
         let stat = place.folder().stat(&entry).unwrap();
         assert_eq!((stat.st_mode & 0o777, stat.st_mtime), (0o600, 1_600_000_000));
-        assert_eq!(server.asked(), [200, 304]);
+        assert_eq!(server.asked(), [200]);
         assert!(lab.build(&client, &dockerfile).await.ran().is_empty());
-        assert_eq!(server.asked(), [304, 304]);
+        assert_eq!(server.asked(), [304]);
         fs::write(server.folder.join("hello.txt"), "hello again\n").unwrap();
         let third = lab.build(&client, &dockerfile).await;
         assert_eq!(lab.read(third.built(), "/a").as_deref(), Some("hello again\n"));
@@ -114,16 +116,17 @@ fn a_file_behind_a_url_is_downloaded_once_and_asked_for_again() {
     });
 }
 
+fn git(folder: &Path, arguments: &[&str]) -> String {
+    let identity = ["-c", "user.name=n", "-c", "user.email=e", "-c", "init.defaultBranch=main"];
+    let output = Command::new("git").args(identity).args(arguments).current_dir(folder).output().unwrap();
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
 /// A repository with two commits, a tag at the first, and a subfolder.
 fn repository(server: &Server) -> Vec<String> {
     let source = server.folder.join("source");
     fs::create_dir_all(source.join("sub")).unwrap();
-    let git = |folder: &Path, arguments: &[&str]| {
-        let identity = ["-c", "user.name=n", "-c", "user.email=e", "-c", "init.defaultBranch=main"];
-        let output = Command::new("git").args(identity).args(arguments).current_dir(folder).output().unwrap();
-        assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap().trim().to_owned()
-    };
     git(&source, &["init", "-q"]);
     let mut commits = Vec::new();
     for number in ["1", "2"] {
@@ -169,6 +172,91 @@ fn a_repository_is_added_at_the_commit_that_is_meant() {
             build(&format!("--checksum=1234567 {url}")).await.contains("expected checksum to match 1234567")
         );
         assert!(build(&format!("{}/none.git", server.address)).await.contains("none.git"));
+    });
+}
+
+#[test]
+fn a_repository_brings_its_submodules_but_none_from_the_disk_of_the_node() {
+    on_lab(async |lab| {
+        let server = Server::start(&lab);
+        let first = repository(&server).remove(0);
+        let (listener, folder) = (TcpListener::bind("127.0.0.1:0").unwrap(), server.folder.clone());
+        let address = format!("git://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten().map(OwnedFd::from) {
+                let mut daemon = Command::new("git");
+                daemon
+                    .args(["daemon", "--inetd", "--export-all"])
+                    .arg(format!("--base-path={}", folder.display()));
+                daemon.stdin(stream.try_clone().unwrap()).stdout(stream).status().unwrap();
+            }
+        });
+        let on_disk = server.folder.join("repo.git").display().to_string();
+        for (name, url) in [("near.git", "../repo.git"), ("disk.git", &on_disk)] {
+            let outer = server.folder.join(name);
+            git(&server.folder, &["init", "-q", name]);
+            fs::write(outer.join(".gitmodules"), format!("[submodule \"m\"]\npath = m\nurl = {url}\n"))
+                .unwrap();
+            git(&outer, &["add", "."]);
+            git(&outer, &["update-index", "--add", "--cacheinfo", &format!("160000,{first},m")]);
+            git(&outer, &["commit", "-qm", "outer"]);
+        }
+        let client = lab.client("c");
+        let near = lab.build(&client, &format!("FROM BASE\nADD {address}/near.git /r/\n")).await;
+        assert_eq!(lab.read(near.built(), "/r/m/a").as_deref(), Some("1"));
+        assert!(!lab.has(near.built(), "/r/m/.git"));
+        let refusal = lab.build(&client, &format!("FROM BASE\nADD {address}/disk.git /r/\n")).await.error();
+        assert!(refusal.contains("transport 'file' not allowed"), "{refusal}");
+    });
+}
+
+#[test]
+fn a_private_repository_gets_the_login_of_the_client() {
+    on_lab(async |lab| {
+        let server = Server::start(&lab);
+        repository(&server);
+        fs::rename(server.folder.join("repo.git"), server.folder.join("private.git")).unwrap();
+        let text = format!("FROM BASE\nADD {}/private.git /r/\n", server.address);
+        let mut client = lab.client("c");
+        client.secrets.insert("GIT_AUTH_HEADER.example.org".into(), b"Bearer open".to_vec());
+        assert!(lab.build(&client, &text).await.error().contains("private.git"));
+        let host = server.address.trim_start_matches("http://");
+        client.secrets.insert(format!("GIT_AUTH_HEADER.{host}"), b"Bearer open\n".to_vec());
+        assert_eq!(lab.read(lab.build(&client, &text).await.built(), "/r/a").as_deref(), Some("2"));
+        lab.build(&lab.client("d"), &text.replace("://", "://me:hush-hush@")).await.built();
+    });
+}
+
+#[test]
+fn no_program_of_git_outlives_a_build_that_is_given_up() {
+    on_lab(async |lab| {
+        Server::start(&lab);
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (client, text) =
+            (lab.client("c"), format!("FROM BASE\nADD http://{}/r.git /\n", silent.local_addr().unwrap()));
+        let (mut connection, _) = tokio::select! {
+            outcome = lab.build(&client, &text) => panic!("{}", outcome.error()),
+            accepted = silent.accept() => accepted.unwrap(),
+        };
+        // Its end is a reset or an empty read.
+        let _ = within(tokio::io::copy(&mut connection, &mut tokio::io::sink())).await;
+    });
+}
+
+#[test]
+fn an_archive_behind_a_url_is_unpacked_only_on_demand() {
+    on_lab(async |lab| {
+        let server = Server::start(&lab);
+        fs::write(server.folder.join("in"), "inside").unwrap();
+        let packed = Command::new("tar").args(["-czf", "a.tgz", "in"]).current_dir(&server.folder).status();
+        assert!(packed.unwrap().success());
+        let text = format!(
+            "FROM BASE\nADD {0}/a.tgz /packed/\nADD --unpack=true {0}/a.tgz /open/\n",
+            server.address
+        );
+        let added = lab.build(&lab.client("c"), &text).await;
+        assert!(lab.has(added.built(), "/packed/a.tgz") && !lab.has(added.built(), "/open/a.tgz"));
+        assert_eq!(lab.read(added.built(), "/open/in").as_deref(), Some("inside"));
     });
 }
 
@@ -235,5 +323,19 @@ fn the_password_of_a_url_is_sent_and_neither_shown_nor_kept() {
         assert!(shown.contains(&server.address) && !shown.contains("hush-hush"), "{shown}");
         let kept = Command::new("grep").args(["-rl", "hush-hush"]).arg(lab.node.path()).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&kept.stdout), "");
+    });
+}
+
+#[test]
+fn a_build_that_looks_into_a_cache_asks_for_a_url_once() {
+    on_lab(|lab| async move {
+        let (server, mut client) = (Server::start(&lab), lab.client("once"));
+        fs::write(server.folder.join("f"), "once").unwrap();
+        let manifest = gantry_model::digest::Digest::of(b"none");
+        client.cache_from = vec![gantry_builder::CacheSource::Folder { path: "none".to_owned(), manifest }];
+        let text = format!("FROM scratch AS a\nADD {}/f /\nFROM BASE\nCOPY --from=a /f /\n", server.address);
+        let outcome = lab.build(&client, &text).await;
+        assert_eq!(lab.read(outcome.built(), "/f").as_deref(), Some("once"));
+        assert_eq!(server.asked(), [200]);
     });
 }

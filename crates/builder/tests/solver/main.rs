@@ -7,3 +7,4 @@ mod fetch;
 #[path = "../harness/mod.rs"]
 mod harness;
 mod registry;
+mod spares;

@@ -290,8 +290,10 @@ impl Backend for Mock {
         self.usage(&[]).await
     }
 
-    async fn ended(&self, record: Record) {
-        self.records.lock().unwrap().insert(0, record);
+    fn record(&self, record: Record, _: Vec<Event>) {
+        let mut records = self.records.lock().unwrap();
+        records.retain(|earlier| earlier.build != record.build);
+        records.insert(0, record);
     }
 
     async fn replay(&self, build: &str) -> Option<Vec<Event>> {

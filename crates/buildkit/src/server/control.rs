@@ -89,12 +89,7 @@ impl<B: Backend> Control for Server<B> {
         &self,
         request: Request<BuildHistoryRequest>,
     ) -> Result<Response<Self::ListenBuildHistoryStream>, Status> {
-        let request = request.into_inner();
-        let records = if request.active_only {
-            Vec::new()
-        } else {
-            self.0.backend.history(Query::from(request)).await?
-        };
+        let records = self.0.backend.history(Query::from(request.into_inner())).await?;
         Ok(Response::new(stream::iter(records.into_iter().map(|record| Ok(record.into()))).boxed()))
     }
 

@@ -97,6 +97,13 @@ impl<B: Backend> Server<B> {
         news.chain(end)
     }
 
+    /// Stops the build with this id, if there is one.
+    pub fn cancel(&self, id: &str) {
+        if let Some(running) = self.0.space.builds.get(id) {
+            running.build.stopped().cancel();
+        }
+    }
+
     /// Gives a build its context. Returns whether one with this id has asked for it in time.
     pub async fn upload(&self, id: &str, archive: Archive) -> bool {
         self.0.space.uploads.wait(id).await.is_some_and(|build| build.try_send(archive).is_ok())

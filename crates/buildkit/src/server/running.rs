@@ -12,6 +12,7 @@ use crate::proto::moby::buildkit::v1::SolveRequest;
 use crate::proto::pb::Definition;
 use crate::registry::PATIENCE;
 use crate::source::Source;
+use gantry_model::build::Event;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -35,7 +36,6 @@ pub(super) type Returned<O> = Result<Vec<Arc<Image<O>>>, Failure>;
 pub(super) struct Running<O> {
     pub(super) build: Build,
     pub(super) inputs: BTreeMap<String, Definition>,
-    pub(super) started: Timestamp,
     returned: Mutex<Option<oneshot::Sender<Returned<O>>>>,
     /// Ids of its results, which end with it; none after that.
     results: Mutex<Option<Vec<String>>>,
@@ -98,7 +98,6 @@ impl<B: Backend> Shared<B> {
         let running = Arc::new(Running {
             build: Build::new(id, session, self.space.sessions.clone(), archive, order, stopped),
             inputs: std::mem::take(&mut request.frontend_inputs),
-            started: Timestamp::now(),
             returned: Mutex::new(Some(returned)),
             results: Mutex::new(Some(Vec::new())),
             solves: Arc::new(Semaphore::new(SOLVES)),
@@ -108,6 +107,7 @@ impl<B: Backend> Shared<B> {
             self.space.builds.add(running.build.id(), Arc::clone(&running)).map_err(|refused| {
                 Failure::new(format!("begin build {:?}: {refused}", running.build.id()))
             })?;
+        let recording = self.begin_record(&running, &request);
         let outcome = match refusal {
             Some(failure) => Err(failure),
             None => self.conduct(&running, &request, result).await,
@@ -128,10 +128,43 @@ impl<B: Backend> Shared<B> {
             let _ = tokio::time::timeout(PATIENCE, stop.cancelled()).await;
             drop(entry);
         });
-        if !request.internal {
-            self.backend.ended(record(&running, request, &outcome)).await;
+        if let Some((begun, news)) = recording {
+            let record = Record {
+                ended: Some(Timestamp::now()),
+                failure: outcome.as_ref().err().cloned(),
+                response: outcome.as_ref().ok().cloned().unwrap_or_default(),
+                steps: Steps::count(&running.build.progress().steps()),
+                ..begun
+            };
+            self.backend.record(record, news.await.unwrap_or_default());
         }
         outcome
+    }
+
+    /// Tells the backend of a build that begins, and follows its news.
+    fn begin_record(
+        &self,
+        running: &Running<B::Output>,
+        request: &SolveRequest,
+    ) -> Option<(Record, AbortOnDropHandle<Vec<Event>>)> {
+        if request.internal {
+            return None;
+        }
+        let exporters = exporter::wire(request).into_iter().map(|exporter| (exporter.r#type, exporter.attrs));
+        let record = Record {
+            build: running.build.id().to_owned(),
+            exporters: exporters.collect(),
+            options: request.frontend_attrs.clone(),
+            started: Timestamp::now(),
+            ended: None,
+            failure: None,
+            response: BTreeMap::new(),
+            steps: Steps::default(),
+            pinned: false,
+        };
+        let watcher = running.build.progress().watch()?;
+        self.backend.record(record.clone(), Vec::new());
+        Some((record, AbortOnDropHandle::new(tokio::spawn(watcher.summary()))))
     }
 
     /// Ends what may still go on of a build, before its client hears that it is over.
@@ -247,23 +280,4 @@ impl<B: Backend> Shared<B> {
 pub(super) enum Solved<O> {
     Images(Vec<(String, Arc<Image<O>>)>),
     Report(gantry_model::build::Report),
-}
-
-fn record<O>(
-    running: &Running<O>,
-    request: SolveRequest,
-    outcome: &Result<BTreeMap<String, String>, Failure>,
-) -> Record {
-    let exporters = exporter::wire(&request).into_iter().map(|exporter| (exporter.r#type, exporter.attrs));
-    Record {
-        build: running.build.id().to_owned(),
-        exporters: exporters.collect(),
-        options: request.frontend_attrs,
-        started: running.started,
-        ended: Some(Timestamp::now()),
-        failure: outcome.as_ref().err().cloned(),
-        response: outcome.as_ref().ok().cloned().unwrap_or_default(),
-        steps: Steps::count(&running.build.progress().steps()),
-        pinned: false,
-    }
 }

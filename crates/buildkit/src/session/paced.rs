@@ -15,8 +15,10 @@ use tokio::time::{Sleep, sleep};
 const PATIENCE: u32 = 8;
 /// A burst of so many bytes is worth reading. Files come in larger pieces, so they never wait.
 const WORTH: usize = 16 << 10;
-/// A socket holds the messages of some five milliseconds.
-const PAUSE: Duration = Duration::from_millis(1);
+/// A socket holds some 260 messages, and a fast client waits if they are not read in time. A timer ends up to 1 ms late.
+const SHORT: Duration = Duration::from_millis(1);
+/// The pause for a client that fills less than half of the socket in the short one.
+const LONG: Duration = Duration::from_millis(3);
 
 pub(super) struct Paced<C> {
     connection: C,
@@ -48,10 +50,11 @@ impl<C: AsyncRead + Unpin> AsyncRead for Paced<C> {
         let read = Pin::new(&mut this.connection).poll_read(context, buffer);
         this.burst += buffer.filled().len() - before;
         if read.is_pending() && this.burst > 0 {
-            this.small =
-                if std::mem::take(&mut this.burst) < WORTH { this.small.saturating_add(1) } else { 0 };
-            // New data wakes the task, which then waits for the rest of the pause.
-            this.pause = (this.small > PATIENCE).then(|| Box::pin(sleep(PAUSE)));
+            let burst = std::mem::take(&mut this.burst);
+            this.small = if burst < WORTH { this.small.saturating_add(1) } else { 0 };
+            let pause = if burst < WORTH / 3 { LONG } else { SHORT };
+            // The connection wakes the task, which then waits for the rest of the pause.
+            this.pause = (this.small > PATIENCE).then(|| Box::pin(sleep(pause)));
         }
         read
     }

@@ -61,6 +61,46 @@ impl Backend {
         admitted(build).cloned().unwrap_or_else(|| Err(Failure::canceled()))
     }
 
+    /// Reads the Dockerfile, and begins its steps or answers the question about it.
+    async fn answer(&self, build: &Build, request: Request<Output>) -> Result<Answer<Output>, Failure> {
+        let (node, pass) = (&self.daemon.node, self.pass(build, &request.options)?);
+        let journal = journal(build);
+        ignored::tell(build.order(), &request.options, &journal);
+        ignored::tell_of_statements(build.order(), &request.options, &journal);
+        let others = request.inputs.into_iter().map(|(id, image)| Ok((id, image.output.image()?.0.clone())));
+        let others = others.collect::<Result<BTreeMap<_, _>, Failure>>()?;
+        let logins = self.logins.get().cloned().unwrap_or_default();
+        let client = Client::new(build.clone(), request.options, others, logins, node.clone(), pass);
+        if let Subject::Source(source) = &request.subject {
+            let output = Output::fetch(node, source, &client, &journal).await?;
+            return Ok(Answer::Images(vec![Image {
+                platform: None,
+                config: Vec::new(),
+                base_config: None,
+                output,
+            }]));
+        }
+        let client = Arc::new(client);
+        let recipe = client.recipe(&journal).await?;
+        let options = client.options();
+        let inputs: Arc<dyn gantry_builder::Inputs> = Arc::clone(&client) as _;
+        let mut images = Vec::new();
+        let failed = |error| recipe.failure(&error);
+        for platform in platforms(options) {
+            let request = recipe.request(options, build.order(), &platform).map_err(failed)?;
+            if let Some(question) = options.question {
+                let examined = node.builder.examine(request, inputs, journal);
+                return check::answer(question, &recipe, examined).await.map(Answer::Report).map_err(failed);
+            }
+            let prepared = node.builder.prepare(request, Arc::clone(&inputs), journal.clone()).await;
+            let prepared = prepared.map_err(failed)?;
+            let config = serde_json::to_vec(&prepared.config()).map_err(|error| Failure::of(&error))?;
+            let output = Output::Image(Running::start(prepared, Arc::clone(&recipe)), Arc::clone(&client));
+            images.push(Image { platform: Some(platform), config, base_config: None, output });
+        }
+        Ok(Answer::Images(images))
+    }
+
     /// The cache has the steps of all tenants.
     fn demand_cache(&self, verb: Verb) -> Result<(), Failure> {
         let demand = |actor: &Actor| {
@@ -134,43 +174,9 @@ impl gantry_buildkit::Backend for Backend {
     }
 
     async fn solve(&self, build: &Build, request: Request<Output>) -> Result<Answer<Output>, Failure> {
-        let (node, pass) = (&self.daemon.node, self.pass(build, &request.options)?);
-        self.history.follow(build);
-        let journal = journal(build);
-        ignored::tell(build.order(), &request.options, &journal);
-        ignored::tell_of_statements(build.order(), &request.options, &journal);
-        let others = request.inputs.into_iter().map(|(id, image)| Ok((id, image.output.image()?.0.clone())));
-        let others = others.collect::<Result<BTreeMap<_, _>, Failure>>()?;
-        let logins = self.logins.get().cloned().unwrap_or_default();
-        let client = Client::new(build.clone(), request.options, others, logins, node.clone(), pass);
-        if let Subject::Source(source) = &request.subject {
-            let output = Output::fetch(node, source, &client, &journal).await?;
-            return Ok(Answer::Images(vec![Image {
-                platform: None,
-                config: Vec::new(),
-                base_config: None,
-                output,
-            }]));
-        }
-        let client = Arc::new(client);
-        let recipe = client.recipe(&journal).await?;
-        let options = client.options();
-        let inputs: Arc<dyn gantry_builder::Inputs> = Arc::clone(&client) as _;
-        let mut images = Vec::new();
-        let failed = |error| recipe.failure(&error);
-        for platform in platforms(options) {
-            let request = recipe.request(options, build.order(), &platform).map_err(failed)?;
-            if let Some(question) = options.question {
-                let examined = node.builder.examine(request, inputs, journal);
-                return check::answer(question, &recipe, examined).await.map(Answer::Report).map_err(failed);
-            }
-            let prepared = node.builder.prepare(request, Arc::clone(&inputs), journal.clone()).await;
-            let prepared = prepared.map_err(failed)?;
-            let config = serde_json::to_vec(&prepared.config()).map_err(|error| Failure::of(&error))?;
-            let output = Output::Image(Running::start(prepared, Arc::clone(&recipe)), Arc::clone(&client));
-            images.push(Image { platform: Some(platform), config, base_config: None, output });
-        }
-        Ok(Answer::Images(images))
+        // The server of a context or of a base image may never answer.
+        let answer = build.stopped().run_until_cancelled(self.answer(build, request)).await;
+        answer.unwrap_or_else(|| Err(Failure::canceled()))
     }
 
     async fn evaluate(&self, build: &Build, image: &Image<Output>) -> Result<(), Failure> {
@@ -220,8 +226,8 @@ impl gantry_buildkit::Backend for Backend {
         }
     }
 
-    async fn ended(&self, record: Record) {
-        self.history.add(record);
+    fn record(&self, record: Record, news: Vec<Event>) {
+        self.history.add(record, news);
     }
 
     async fn history(&self, query: Query) -> Result<Vec<Record>, Failure> {
@@ -229,10 +235,10 @@ impl gantry_buildkit::Backend for Backend {
     }
 
     async fn change_history(&self, build: &str, change: Change) -> Result<(), Failure> {
-        self.history.change(build, change)
+        self.history.change(build, change).await
     }
 
     async fn replay(&self, build: &str) -> Option<Vec<Event>> {
-        self.history.news(build)
+        self.history.news(build).await
     }
 }

@@ -6,7 +6,7 @@ mod intake;
 use super::Node;
 use super::exchange::SessionFolder;
 use super::failure::{failure, of_session};
-use super::recipe::{DOCKERIGNORE, LARGEST, Recipe, keeps_git, text_of};
+use super::recipe::{DOCKERIGNORE, LARGEST, Recipe, ignored_by, keeps_git, text_of};
 use super::running::Running;
 use crate::http::body;
 use crate::rights::admission::build::Pass;
@@ -112,16 +112,26 @@ impl Client {
 
     async fn dockerignore(&self, journal: &Journal) -> Result<Option<Vec<u8>>> {
         let folder = match &self.options.context {
-            Place::Directory(directory) => {
-                let entry = journal.begin("[internal] load .dockerignore", self.build.id());
-                let follow = vec![DOCKERIGNORE.to_owned()];
-                let selection = Selection { directory: directory.clone(), follow, ..Selection::default() };
-                let received = self.receive(selection, "transferring context:", &entry).await;
-                entry.done(received)?
-            }
+            Place::Directory(directory) => self.only_dockerignore(directory, None, journal).await?,
             _ => self.archive(journal).await?,
         };
         Ok(folder.tree().read(DOCKERIGNORE, LARGEST)?)
+    }
+
+    /// Receives the `.dockerignore` of a directory, which is the main context or one with a name.
+    async fn only_dockerignore(
+        &self,
+        directory: &str,
+        name: Option<&str>,
+        journal: &Journal,
+    ) -> Result<Arc<Context>> {
+        let whose = name.map_or("internal".to_owned(), |name| format!("context {name}"));
+        let entry = journal.begin(&format!("[{whose}] load .dockerignore"), self.build.id());
+        let follow = vec![DOCKERIGNORE.to_owned()];
+        let selection = Selection { directory: directory.to_owned(), follow, ..Selection::default() };
+        let id = format!("transferring {}:", name.unwrap_or("context"));
+        let received = self.receive(selection, &id, &entry).await;
+        entry.done(received)
     }
 
     /// The main context, if it does not come as a directory.
@@ -207,7 +217,11 @@ impl Inputs for Client {
             };
             let exclude = match (name, self.recipe.get()) {
                 (None, Some(recipe)) => recipe.ignored.patterns().collect(),
-                _ => Vec::new(),
+                (None, None) => Vec::new(),
+                (Some(name), _) => {
+                    let files = self.only_dockerignore(directory, Some(name), journal).await?;
+                    ignored_by(&files.tree(), name)?.patterns().collect()
+                }
             };
             let follow = match demand {
                 Demand::Paths(paths) => paths.into_iter().collect(),

@@ -39,9 +39,31 @@ pub(super) fn targets(caches: &[Cache]) -> Result<Vec<CacheTarget>> {
             "local" => Ok(CachePlace::Folder(cache.attributes.get("dest").cloned().unwrap_or_default())),
             _ => return None,
         };
-        Some(place.map(|place| CacheTarget { place, may_fail: is("ignore-error", "true") }))
+        let (has_all_stages, may_fail) = (is("mode", "max"), is("ignore-error", "true"));
+        Some(place.map(|place| CacheTarget { place, has_all_stages, may_fail }))
     };
-    caches.iter().filter_map(target).collect()
+    let targets: Vec<CacheTarget> = caches.iter().filter_map(target).collect::<Result<_>>()?;
+    // buildx would write one manifest into the index of both (findings/buildx-two-cache-folders-one-manifest.sh).
+    let has_folder = |is_max| {
+        targets.iter().any(|one| matches!(one.place, CachePlace::Folder(_)) && one.has_all_stages == is_max)
+    };
+    if has_folder(true) && has_folder(false) {
+        let text = "--cache-to: the caches of type local of one build must have the same mode";
+        return Err(Cause::Unsupported(text.to_owned()).into());
+    }
+    Ok(targets)
+}
+
+/// Refuses a cache that would take the place of an image that the build pushes.
+pub(super) fn keep_apart(caches: &[CacheTarget], pushed: &Reference) -> Result<()> {
+    let place = CachePlace::Registry(pushed.clone().with_default_tag());
+    if caches.iter().all(|cache| cache.place != place) {
+        return Ok(());
+    }
+    let text = format!(
+        "--cache-to would replace the image {pushed}: give the cache another tag, or use type=inline"
+    );
+    Err(Cause::Unsupported(text).into())
 }
 
 /// Whether the image itself is to be a cache.
@@ -57,7 +79,8 @@ pub(super) fn unknown<'a>(options: &'a Options, caches: &'a [Cache]) -> impl Ite
 }
 
 fn reference(cache: &Cache) -> Result<Reference> {
-    let name = cache.attributes.get("ref").map(String::as_str).unwrap_or_default();
+    let missing = || Cause::Client("a cache of type registry needs ref=IMAGE".to_owned());
+    let name = cache.attributes.get("ref").ok_or_else(missing)?;
     let parsed = Reference::parse(name).map(Reference::with_default_tag);
     parsed.map_err(|error| Cause::Client(format!("cache in a registry, ref={name}: {error}")).into())
 }

@@ -178,6 +178,10 @@ async fn run(recipe: &Recipe, inputs: &Arc<Here>, names: &[Reference], journal: 
         ..gantry_buildkit::Order::default()
     };
     ignored::tell(&order, options, &journal);
+    let targets = exchange::targets(&order.cache_to)?;
+    let to_push: Vec<&Reference> =
+        names.iter().filter(|name| inputs.order.pushes(&name.to_string())).collect();
+    to_push.iter().try_for_each(|name| exchange::keep_apart(&targets, name))?;
     let mut images = Vec::new();
     for platform in platforms(options) {
         let request = recipe.request(options, &order, &platform)?;
@@ -192,13 +196,13 @@ async fn run(recipe: &Recipe, inputs: &Arc<Here>, names: &[Reference], journal: 
     let stored = node.store(&inputs.pass, &images, names, &attest::wanted(options)?, &entry).await?;
     let (id, others) = (stored.id.to_string(), stored.others.iter().map(ToString::to_string).collect());
     let mut pushed = None;
-    for name in names.iter().filter(|name| inputs.order.pushes(&name.to_string())) {
+    for name in to_push {
         let done = node.push(&inputs.pass, name, &**inputs, (&journal, &entry)).await?;
         pushed = Some(done.digest.to_string());
     }
     entry.done(Ok(()))?;
     let mut caches = BTreeMap::new();
-    for target in exchange::targets(&order.cache_to)? {
+    for target in targets {
         let manifest = node.builder.export_cache(&images, &target, &**inputs, &journal).await?;
         let manifest = manifest.and_then(|manifest| serde_json::to_value(manifest).ok());
         if let CachePlace::Folder(path) = target.place {

@@ -1,96 +1,237 @@
-//! The latest builds, for `docker buildx history`. They are forgotten when the daemon ends.
+//! The latest builds, for `docker buildx history`.
+//!
+//! A history with a folder outlives the daemon. Each build that has ended has two files there, named by the digest of its id:
+//! `NAME.json` with the record, and `NAME.news` with steps and output. They are written after the client has its answer, and not
+//! synced. What can't be written stays in memory, and what can't be read is removed.
 
-use gantry_buildkit::{Build, Change, Failure, Query, Record};
+use crate::history::replace;
+use gantry_buildkit::{Change, Failure, Query, Record};
+use gantry_images::client::split_login;
 use gantry_model::build::Event;
-use std::collections::VecDeque;
+use gantry_model::digest::Digest;
+use std::cmp::Reverse;
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
 
-/// So many builds are remembered, besides those that a user has pinned.
+/// So many builds are remembered, besides those that run or that a user has pinned.
 const MOST: usize = 50;
-/// So much news of one build.
-const NEWS: usize = 10_000;
+const RECORD: &str = "json";
+const NEWS: &str = "news";
 
-/// The latest builds, the newest first.
+/// The latest builds. Clones are handles to the same ones.
 #[derive(Clone, Default)]
-pub(super) struct History(Arc<Mutex<VecDeque<Remembered>>>);
+pub(super) struct History(Arc<Inner>);
 
+#[derive(Default)]
+struct Inner {
+    /// The newest first.
+    builds: Mutex<Vec<Remembered>>,
+    folder: Option<PathBuf>,
+    /// One thread at a time brings the folder up to date.
+    writing: Mutex<()>,
+}
+
+#[derive(Clone)]
 struct Remembered {
-    id: String,
-    /// There is none before the build has ended.
-    record: Option<Record>,
-    news: Vec<Event>,
+    record: Record,
+    /// As long as they are not in their file.
+    news: Option<Arc<Vec<Event>>>,
 }
 
 impl History {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Remembered>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Follows a build that begins.
-    pub fn follow(&self, build: &Build) {
-        let Some(mut watcher) = build.progress().watch().filter(|_| !build.order().internal) else { return };
-        let id = build.id().to_owned();
-        self.lock().push_front(Remembered { id: id.clone(), record: None, news: Vec::new() });
-        let this = self.clone();
-        tokio::spawn(async move {
-            while let Some(events) = watcher.next().await {
-                let mut builds = this.lock();
-                let Some(build) = builds.iter_mut().find(|build| build.id == id) else { return };
-                let room = NEWS.saturating_sub(build.news.len());
-                build.news.extend(events.into_iter().take(room));
-            }
-        });
-    }
-
-    /// Takes the record of a build that has ended.
-    pub fn add(&self, record: Record) {
-        let mut builds = self.lock();
-        match builds.iter_mut().find(|build| build.id == record.build) {
-            Some(build) => build.record = Some(record),
-            // It failed before it was solved.
-            None => builds.push_front(Remembered {
-                id: record.build.clone(),
-                record: Some(record),
-                news: Vec::new(),
-            }),
+    /// The history in a folder. Blocks.
+    pub fn open(folder: PathBuf) -> History {
+        let files: Vec<_> = fs::read_dir(&folder).into_iter().flatten().flatten().map(|e| e.path()).collect();
+        let records = files.iter().filter(|path| path.extension().is_some_and(|end| end == RECORD));
+        let records = records.filter_map(|path| serde_json::from_slice(&fs::read(path).ok()?).ok());
+        let mut builds: Vec<_> = records.map(|record| Remembered { record, news: None }).collect();
+        builds.sort_by_key(|build| Reverse(build.record.started));
+        let of = |build: &Remembered| [RECORD, NEWS].map(|end| file(&folder, &build.record.build, end));
+        let needed: HashSet<_> = builds.iter().flat_map(of).collect();
+        for path in files.iter().filter(|path| !needed.contains(*path)) {
+            // The next start tries again.
+            let _ = fs::remove_file(path);
         }
+        History(Arc::new(Inner { builds: Mutex::new(builds), folder: Some(folder), ..Inner::default() }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Remembered>> {
+        self.0.builds.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the record of a build that begins or has ended.
+    pub fn add(&self, mut record: Record, news: Vec<Event>) {
+        forget_logins(&mut record);
+        let mut changed: Vec<_> = record.ended.map(|_| record.build.clone()).into_iter().collect();
+        let mut builds = self.lock();
+        if let Some(at) = builds.iter().position(|build| build.record.build == record.build) {
+            record.pinned = builds.remove(at).record.pinned;
+        }
+        let at = builds.partition_point(|build| build.record.started > record.started);
+        builds.insert(at, Remembered { record, news: Some(Arc::new(news)) });
         let mut count = 0;
-        builds.retain(|build| {
-            let may_go = build.record.as_ref().is_some_and(|record| !record.pinned);
+        let too_old = builds.extract_if(.., |Remembered { record, .. }| {
+            let may_go = record.ended.is_some() && !record.pinned;
             count += usize::from(may_go);
-            !may_go || count <= MOST
+            may_go && count > MOST
         });
+        changed.extend(too_old.map(|build| build.record.build));
+        drop(builds);
+        if !changed.is_empty() {
+            let this = self.clone();
+            tokio::task::spawn_blocking(move || {
+                for error in changed.iter().filter_map(|id| this.save(id).err()) {
+                    tracing::warn!(%error, "the history of builds is not up to date on the disk");
+                }
+            });
+        }
     }
 
     /// The records that a client asks for.
     pub fn find(&self, query: &Query) -> Vec<Record> {
-        let builds = self.lock();
-        let records = builds.iter().filter_map(|build| build.record.clone());
-        let wanted = records.filter(|record| query.build.as_ref().is_none_or(|id| *id == record.build));
-        wanted.take(query.limit.map_or(usize::MAX, |limit| limit as usize)).collect()
+        let is_wanted = |record: &&Record| {
+            query.build.as_ref().is_none_or(|id| *id == record.build)
+                && !(query.only_running && record.ended.is_some())
+        };
+        let most = query.limit.map_or(usize::MAX, |limit| limit as usize);
+        self.lock().iter().map(|build| &build.record).filter(is_wanted).take(most).cloned().collect()
     }
 
     /// The news of a build that has ended.
-    pub fn news(&self, id: &str) -> Option<Vec<Event>> {
-        self.lock()
-            .iter()
-            .find(|build| build.id == id && build.record.is_some())
-            .map(|build| build.news.clone())
+    pub async fn news(&self, id: &str) -> Option<Vec<Event>> {
+        if let Some(news) = self.ended(id)?.news {
+            return Some(news.to_vec());
+        }
+        let text = tokio::fs::read(file(self.0.folder.as_ref()?, id, NEWS)).await;
+        // A crash of the machine may have left the record without them.
+        Some(text.ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default())
     }
 
     /// Pins or removes a record.
-    pub fn change(&self, id: &str, change: Change) -> Result<(), Failure> {
-        let mut builds = self.lock();
-        let found = builds.iter().position(|build| build.id == id && build.record.is_some());
-        let index = found.ok_or_else(|| Failure::not_found(format!("there is no record of build {id:?}")))?;
-        match change {
-            Change::Remove => drop(builds.remove(index)),
-            Change::Pin | Change::Unpin => {
-                if let Some(record) = &mut builds[index].record {
-                    record.pinned = change == Change::Pin;
+    pub async fn change(&self, id: &str, change: Change) -> Result<(), Failure> {
+        {
+            let mut builds = self.lock();
+            let found = builds.iter().position(|build| build.record.build == id);
+            let at =
+                found.ok_or_else(|| Failure::not_found(format!("there is no record of build {id:?}")))?;
+            match change {
+                Change::Remove if builds[at].record.ended.is_none() => {
+                    return Err(Failure::new(format!(
+                        "remove the record of build {id:?}: the build still runs"
+                    )));
                 }
+                Change::Remove => drop(builds.remove(at)),
+                Change::Pin | Change::Unpin => builds[at].record.pinned = change == Change::Pin,
             }
         }
+        let (this, own) = (self.clone(), id.to_owned());
+        let saved = tokio::task::spawn_blocking(move || this.save(&own)).await;
+        let saved = saved.unwrap_or_else(|error| Err(error.into()));
+        saved.map_err(|error| Failure::new(format!("write the record of build {id:?}: {error}")))
+    }
+
+    fn ended(&self, id: &str) -> Option<Remembered> {
+        self.lock().iter().find(|build| build.record.build == id && build.record.ended.is_some()).cloned()
+    }
+
+    /// Makes the files of a build say what is in memory now. So the order of calls does not count. Blocks.
+    fn save(&self, id: &str) -> io::Result<()> {
+        let Some(folder) = &self.0.folder else { return Ok(()) };
+        let _turn = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(Remembered { record, news }) = self.ended(id) else {
+            return [RECORD, NEWS].iter().try_for_each(|end| match fs::remove_file(file(folder, id, end)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                other => other,
+            });
+        };
+        fs::create_dir_all(folder)?;
+        if let Some(news) = &news {
+            fs::write(file(folder, id, NEWS), serde_json::to_vec(&**news)?)?;
+        }
+        replace(&file(folder, id, RECORD), &serde_json::to_vec(&record)?)?;
+        self.lock().iter_mut().filter(|build| build.record == record).for_each(|build| build.news = None);
         Ok(())
+    }
+}
+
+/// Ids are foreign text, so files are named by their digests.
+fn file(folder: &Path, id: &str, end: &str) -> PathBuf {
+    folder.join(format!("{}.{end}", Digest::of(id.as_bytes()).hex()))
+}
+
+/// Takes the logins out of URLs, such as those of contexts. Proxies have theirs in many forms, and the list of caches may have tokens.
+fn forget_logins(record: &mut Record) {
+    record
+        .options
+        .retain(|name, _| name != "cache-imports" && !name.to_ascii_lowercase().ends_with("_proxy"));
+    record.options.values_mut().for_each(|value| *value = split_login(value).0);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gantry_model::build::Output;
+    use jiff::Timestamp;
+
+    fn record(number: i64) -> Record {
+        let time = Timestamp::from_second(number).unwrap();
+        Record {
+            build: format!("../{number}"),
+            options: [("context", "https://me:hush@example.org/r.git"), ("build-arg:ALL_PROXY", "me:hush@p")]
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
+            exporters: Vec::new(),
+            started: time,
+            ended: Some(time),
+            failure: Some(Failure::new("no").with_exit_code(7)),
+            response: Default::default(),
+            steps: Default::default(),
+            pinned: false,
+        }
+    }
+
+    fn news() -> Vec<Event> {
+        let (step, time) = (Digest::of(b"a"), Timestamp::UNIX_EPOCH);
+        vec![Event::Output(Output { step, is_error: false, data: b"said".to_vec(), time })]
+    }
+
+    /// Runs the work, and waits for the files that it has ordered.
+    fn finish<T>(work: impl Future<Output = T>) -> T {
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        let result = runtime.block_on(work);
+        runtime.block_on(runtime.spawn_blocking(|| ())).unwrap();
+        result
+    }
+
+    #[test]
+    fn the_newest_and_the_pinned_outlive_the_daemon_and_damaged_files_do_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let history = History::open(folder.path().to_owned());
+        finish(async {
+            history.add(record(1), news());
+            history.change("../1", Change::Pin).await.unwrap();
+            history.add(Record { ended: None, ..record(2) }, Vec::new());
+            (3..=60).for_each(|number| history.add(record(number), news()));
+            history.change("../60", Change::Remove).await.unwrap();
+            history.change("../2", Change::Remove).await.unwrap_err();
+        });
+        assert_eq!(history.find(&Query { only_running: true, ..Query::default() }).len(), 1);
+        fs::write(file(folder.path(), "../59", RECORD), "{").unwrap();
+        let history = History::open(folder.path().to_owned());
+        let found = history.find(&Query::default());
+        assert!(found.iter().map(|record| record.started.as_second()).eq((11..=58).rev().chain([1])));
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2 * found.len());
+        assert!(found[0].options.values().eq(["https://example.org/r.git"]));
+        assert_eq!(found[0].failure, record(0).failure);
+        assert_eq!(finish(history.news("../1")), Some(news()));
+    }
+
+    #[test]
+    fn what_cannot_be_written_stays_in_memory() {
+        let history = History::open("/dev/null/history".into());
+        finish(async { history.add(record(1), news()) });
+        assert_eq!(finish(history.news("../1")), Some(news()));
     }
 }

@@ -10,6 +10,19 @@ pub(super) fn tell(order: &Order, options: &Options, journal: &Journal) {
         let short = format!("a build cache of type {kind} has no effect here");
         journal.warn(short, "Use type=registry, type=local or type=inline.");
     }
+    for cache in &order.cache_to {
+        match (cache.kind.as_str(), cache.attributes.get("mode").map(String::as_str)) {
+            (_, None | Some("min")) => {}
+            ("inline", Some(mode)) => journal.warn(
+                format!("mode={mode} has no effect on an inline cache"),
+                "An image has only its own layers. Use type=registry,mode=max.",
+            ),
+            (_, Some("max")) => {}
+            (_, Some(mode)) => {
+                journal.warn(format!("mode={mode} of a cache has no effect"), "Use min or max.")
+            }
+        }
+    }
     for (name, value) in order.exporters.iter().flat_map(|exporter| &exporter.attributes) {
         if let Some(detail) = instead_of(name, value) {
             journal.warn(format!("{name}={value} has no effect here"), detail);

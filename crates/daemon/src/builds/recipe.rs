@@ -6,7 +6,7 @@ use gantry_builder::error::Cause;
 use gantry_builder::files::tree::Tree;
 use gantry_builder::{Error, Fresh, NamedImage, Request, Result, Surroundings};
 use gantry_buildkit::options::{CacheUse, Context, Network, Options, Question};
-use gantry_buildkit::{Exporter, Failure, Order};
+use gantry_buildkit::{Exporter, Failure, Order, Target};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Dockerfile, Scope};
 use gantry_model::container::{HostAddress, NetworkMode, Resources, Ulimit};
@@ -38,11 +38,8 @@ impl Recipe {
     /// Reads a Dockerfile. `ignored` is the text of the file that says what the context leaves out.
     pub fn read(name: &str, text: &[u8], ignored: Option<&[u8]>) -> Result<Recipe> {
         let file = Arc::new(gantry_dockerfile::parse(text)?);
-        let ignored = ignored.map(Patterns::read).transpose().map_err(|error| {
-            Cause::Client(format!("read .dockerignore: {}", gantry_model::error::chain(&error)))
-        })?;
         let (name, text) = (name.to_owned(), String::from_utf8_lossy(text).into_owned());
-        Ok(Recipe { name, text, file, ignored: ignored.unwrap_or_default() })
+        Ok(Recipe { name, text, file, ignored: patterns(ignored, DOCKERIGNORE)? })
     }
 
     /// What a client is told about an error in a build of this Dockerfile.
@@ -84,7 +81,12 @@ impl Recipe {
         }
         // A mistake is told before anything runs.
         attest::wanted(options)?;
-        exchange::targets(&order.cache_to)?;
+        let caches = exchange::targets(&order.cache_to)?;
+        for exporter in &order.exporters {
+            if let Target::Images { names, push: true } = &exporter.target {
+                names.iter().try_for_each(|name| exchange::keep_apart(&caches, name))?;
+            }
+        }
         Ok(Request {
             file: Arc::clone(&self.file),
             name: self.name.clone(),
@@ -99,6 +101,7 @@ impl Recipe {
             },
             cache_from: exchange::sources(options)?,
             has_cache: exchange::is_inline(options, &order.cache_to),
+            exports_all_stages: caches.iter().any(|cache| cache.has_all_stages),
             rewrites_times: options.rewrites_times || rewrites_times(order),
             pull: options.pull,
             surroundings: surroundings(options, order),
@@ -112,6 +115,17 @@ pub(super) fn ignored_of(files: &Tree, name: &str) -> Result<Option<Vec<u8>>> {
         Some(text) => Ok(Some(text)),
         None => Ok(files.read(DOCKERIGNORE, LARGEST)?),
     }
+}
+
+/// What a named context leaves out, by its own `.dockerignore`.
+pub(super) fn ignored_by(files: &Tree, context: &str) -> Result<Patterns> {
+    let text = files.read(DOCKERIGNORE, LARGEST)?;
+    patterns(text.as_deref(), &format!("{DOCKERIGNORE} of build context {context:?}"))
+}
+
+fn patterns(text: Option<&[u8]>, file: &str) -> Result<Patterns> {
+    let failed = |error| Cause::Client(format!("read {file}: {}", gantry_model::error::chain(&error))).into();
+    Patterns::read(text.unwrap_or_default()).map_err(failed)
 }
 
 /// `--output …,rewrite-timestamp=true`

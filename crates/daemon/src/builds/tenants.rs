@@ -10,10 +10,10 @@ use gantry_builder::Tenant;
 use gantry_buildkit::{Server, Space};
 use gantry_rights::Identity;
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Those that have connected.
-#[derive(Default)]
 pub struct Tenants(Mutex<HashMap<Tenant, Known>>);
 
 struct Known {
@@ -24,6 +24,13 @@ struct Known {
 }
 
 impl Tenants {
+    /// Begins with the node's owner, whose history is in this folder. That of others ends with the daemon. Blocks.
+    pub fn open(history: PathBuf) -> Tenants {
+        let owner =
+            Known { space: Arc::default(), history: History::open(history), identity: Identity::Root };
+        Tenants(Mutex::new([(Tenant::OWNER.clone(), owner)].into()))
+    }
+
     fn all(&self) -> MutexGuard<'_, HashMap<Tenant, Known>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

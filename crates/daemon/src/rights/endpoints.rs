@@ -79,7 +79,7 @@ const TABLE: &[(&str, Need)] = &[
     // An archive brings its own names and labels.
     ("POST /images/load", All(Create, Kind::Image)),
     // Each build is admitted by itself, and has its own line. buildx does not show why a connection is refused.
-    ("POST /build /grpc /session /gantry/build /gantry/build/archive", Nothing),
+    ("POST /build /build/cancel /grpc /session /gantry/build /gantry/build/archive", Nothing),
     ("POST /build/prune", All(Delete, Kind::System)),
     ("GET /volumes", Any(Read, Kind::Volume)),
     ("POST /volumes/create", Any(Create, Kind::Volume)),

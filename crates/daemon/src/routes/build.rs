@@ -42,6 +42,7 @@ pub(super) fn routes() -> Router<Arc<Daemon>> {
         .route("/grpc", post(grpc))
         .route("/session", post(session))
         .route("/build", post(build))
+        .route("/build/cancel", post(cancel))
         .route("/build/prune", post(prune))
         .route("/gantry/build", post(build_here))
         .route("/gantry/build/archive", post(build_sent))
@@ -81,6 +82,14 @@ async fn build(daemon: Shared, actor: Actor, call: Call, request: Request) -> Re
     let daemon = Arc::clone(&daemon);
     progress::run(move |reports| async move { classic::build(&daemon, &actor, order, origin, reports).await })
         .await
+}
+
+/// `POST /build/cancel`: Ctrl-C of a client that has asked for version 2. A build that is over or of another tenant is no error.
+async fn cancel(daemon: Shared, actor: Actor, call: Call) -> Reply {
+    let id = call.query.text("id").filter(|id| !id.is_empty());
+    let id = id.ok_or_else(|| ApiError::bad_request("cancel a build: the parameter id is missing"))?;
+    daemon.builds.server(&daemon, actor)?.cancel(id);
+    Ok(Response::default())
 }
 
 /// Gives the body to the build that waits for it, and answers when that has read it.

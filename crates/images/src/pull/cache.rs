@@ -14,7 +14,7 @@ use crate::cache::Folder;
 use crate::catalog::{Change, LATER, LayerRef, StepRecord, chain_of};
 use crate::client::{Access, Client, Registries, RegistryAuth};
 use crate::error::{Error, Result};
-use crate::oci::{CachedStep, Descriptor, ImageConfig, MAX_CONFIG, MAX_MANIFEST, Manifest};
+use crate::oci::{CachedStep, Descriptor, ImageConfig, MAX_CONFIG, MAX_MANIFEST, Manifest, StageReads};
 use crate::progress::ProgressSink;
 use crate::store::Store;
 
@@ -24,6 +24,7 @@ const PIECE: usize = 256 * 1024;
 /// A cache outside this node, of which only the list of steps is here.
 pub struct ForeignCache {
     steps: BTreeMap<Digest, (CachedStep, LayerRef)>,
+    reads: StageReads,
     place: Place,
 }
 
@@ -54,13 +55,23 @@ impl ForeignCache {
         let steps = config.cache.iter().flatten();
         let steps =
             steps.filter_map(|step| Some((step.key, (step.clone(), layers.get(step.layer)?.clone()))));
-        ForeignCache { steps: steps.collect(), place }
+        ForeignCache { steps: steps.collect(), reads: config.reads.clone(), place }
     }
 
     /// The same cache with the keys that its steps have on this node.
     pub fn with_keys(self, inside: impl Fn(Digest) -> Digest) -> ForeignCache {
         let steps = self.steps.into_iter().map(|(key, step)| (inside(key), step)).collect();
         ForeignCache { steps, ..self }
+    }
+
+    /// The layer that a step has made, if it has that.
+    pub fn layer(&self, key: &Digest) -> Option<&LayerRef> {
+        self.steps.get(key).map(|(_, layer)| layer)
+    }
+
+    /// What its steps have read from other stages.
+    pub fn reads(&self) -> &StageReads {
+        &self.reads
     }
 
     /// How many steps it has. Images that were made elsewhere have none.

@@ -18,6 +18,10 @@ const SETTINGS: &[(&str, &str)] = &[
     ("credential.helper", ""),
     ("safe.directory", "*"),
     ("advice.detachedHead", "false"),
+    ("maintenance.auto", "false"),
+    // A server that sends nothing for so many seconds is given up. It may take long to pack a large repository.
+    ("http.lowSpeedLimit", "1"),
+    ("http.lowSpeedTime", "300"),
     ("protocol.allow", "never"),
     ("protocol.http.allow", "always"),
     ("protocol.https.allow", "always"),
@@ -26,7 +30,11 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 /// Nobody can be asked about a host's key. It is remembered, and one that changes is refused.
 const SSH: &str = "ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=accept-new -o GlobalKnownHostsFile=/dev/null \
-                   -o UserKnownHostsFile=";
+                   -o ConnectTimeout=60 -o ServerAliveInterval=60 -o UserKnownHostsFile=";
+/// Runs `git` with the mask for the modes of its files. It starts further programs, which wait for servers. They all end when the
+/// standard input does: when the build is given up, or the daemon dies.
+const SCRIPT: &str = "umask 022; exec 3<&0 </dev/null; (read -r _ <&3; kill -KILL 0) & \
+                      git \"$@\" 3<&-; code=$?; kill $!; wait 2>/dev/null; exit $code";
 /// The file with the keys, in the builder's folder.
 const HOSTS: &str = "known_hosts";
 /// Variables of the daemon that `git` needs to find programs and the way out.
@@ -81,9 +89,8 @@ impl Caller {
 
     /// Runs `git` in a folder. Gives what it wrote.
     pub async fn run(&self, folder: Option<&Path>, arguments: &[&str]) -> Result<String> {
-        // The shell sets the mask for the modes of the files.
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", "umask 022 && exec git \"$@\"", "git"]).args(arguments);
+        command.args(["-c", SCRIPT, "git"]).args(arguments).process_group(0);
         command.env_clear().envs(self.env.iter().cloned());
         let fixed = [
             ("HOME", "/nonexistent"),
@@ -97,8 +104,11 @@ impl Caller {
             ("GIT_COMMITTER_EMAIL", "gantry@localhost"),
         ];
         command.envs(fixed).current_dir(folder.unwrap_or(Path::new("/")));
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-        let output = command.output().await.map_err(|error| self.failed(&format!("start git: {error}")))?;
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let failed = |error| self.failed(&format!("run git: {error}"));
+        let mut child = command.spawn().map_err(failed)?;
+        let _input = child.stdin.take();
+        let output = child.wait_with_output().await.map_err(failed)?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }

@@ -7,7 +7,7 @@ use crate::files::tree::{Tree, TreeError};
 const LONGEST: u64 = 10 << 20;
 
 /// Reads `user[:group]`. A user's name brings its own group, and a number stands for the group of the same number. As in BuildKit, an
-/// unknown name is root.
+/// unknown user and an empty group are root.
 pub(crate) fn resolve(image: &Tree, text: &str) -> Result<Owner, TreeError> {
     let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
     let (uid, mut gid) = match user.parse() {
@@ -17,6 +17,7 @@ pub(crate) fn resolve(image: &Tree, text: &str) -> Result<Owner, TreeError> {
     if let Some(group) = group {
         gid = match group.parse() {
             Ok(id) => id,
+            Err(_) if group.is_empty() => 0,
             Err(_) => line(image, "/etc/group", group)?.map_or(gid, |ids| ids[0]),
         };
     }

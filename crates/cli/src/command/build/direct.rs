@@ -5,7 +5,7 @@ use super::Built;
 use super::options::{Named, named_context};
 use super::pack::{Selection, pack};
 use super::progress::{BETWEEN, Progress};
-use super::source::{Recipe, Source};
+use super::source::{Recipe, Source, ignored_in};
 use crate::client::Call;
 use crate::client::frames::Documents;
 use crate::context::Context;
@@ -20,6 +20,9 @@ use std::io::{self, Cursor, Seek, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncRead, AsyncReadExt};
+
+/// The daemon reads no longer order, and the Dockerfile is a part of it.
+const LARGEST: usize = 8 << 20;
 
 /// Folders that are open for the daemon, until the build has ended.
 #[derive(Default)]
@@ -57,6 +60,12 @@ impl Folders {
         let name = match source {
             Source::Folder { recipe, .. } | Source::RemoteFiles { recipe, .. } => {
                 let Recipe { text, ignored, .. } = recipe;
+                if text.len() > LARGEST {
+                    let (name, limit) = (recipe.name(), LARGEST >> 20);
+                    return Err(Error::invalid(format!(
+                        "send {name}: a Dockerfile may have at most {limit} MiB"
+                    )));
+                }
                 (order.dockerfile, order.dockerignore) = (text.clone(), ignored.clone());
                 Some(recipe.name())
             }
@@ -167,7 +176,7 @@ fn archives(
         writeln!(to).map_err(failed())?;
         for path in named.values() {
             let mut file = tempfile::tempfile().map_err(failed())?;
-            pack(Some(path), &Selection::default(), &mut file)?;
+            pack(Some(path), &Selection { ignored: ignored_in(path)?, ..Selection::default() }, &mut file)?;
             send_with_length(&mut file, to).map_err(failed())?;
         }
         folder.map_or(Ok(()), |folder| {

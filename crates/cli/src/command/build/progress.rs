@@ -154,13 +154,18 @@ fn write(text: &str) {
 }
 
 fn warnings(record: &Record) -> String {
-    let mut text = match record.warnings.len() {
-        0 => return String::new(),
+    // `--check` knows only the warnings about lines of the Dockerfile.
+    let (of_lines, others): (Vec<_>, Vec<_>) = record.warnings.iter().partition(|one| one.lines.is_some());
+    let mut text = match of_lines.len() {
+        0 => String::new(),
         1 => "\n 1 warning found (--check explains it):\n".to_owned(),
         count => format!("\n {count} warnings found (--check explains them):\n"),
     };
-    for warning in &record.warnings {
+    for warning in of_lines {
         let _ = writeln!(text, " - {}", shown(&warning.short));
+    }
+    for warning in others {
+        let _ = writeln!(text, "WARNING: {}. {}", shown(&warning.short), shown(&warning.detail));
     }
     text
 }

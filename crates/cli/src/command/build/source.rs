@@ -1,6 +1,7 @@
 //! Where a build takes its files and its Dockerfile from.
 
 use crate::error::{Error, Result};
+use gantry_dockerfile::ignore::Patterns;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -157,6 +158,14 @@ fn read(path: &Path) -> Result<Option<String>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(Error::Io { act: format!("read {}", path.display()), source }),
     }
+}
+
+/// What a named context leaves out, by its own `.dockerignore`.
+pub fn ignored_in(context: &Path) -> Result<Patterns> {
+    let path = context.join(".dockerignore");
+    let text = read(&path)?.unwrap_or_default();
+    Patterns::read(text.as_bytes())
+        .map_err(|error| Error::invalid(format!("read {}: {error}", path.display())))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 use super::folder::HostFolder;
 use crate::builds::Node;
 use crate::builds::classic::unpack;
+use crate::builds::recipe::ignored_by;
 use crate::http::{ApiError, body};
 use crate::rights::Actor;
 use crate::server::peer::Caller;
@@ -72,10 +73,10 @@ impl Files {
         let caller =
             caller.ok_or_else(|| send("the daemon reads folders only for clients at its own unix socket"))?;
         let context = |folder, ignored| Ok(Context::of_host(open(caller, folder)?, ignored));
-        let named = order
-            .contexts
-            .iter()
-            .map(|(name, folder)| Ok((name.clone(), context(folder, Patterns::default())?)));
+        let named = order.contexts.iter().map(|(name, folder)| {
+            let whole: Arc<Context> = context(folder, Patterns::default())?;
+            Ok((name.clone(), Arc::new(whole.without(ignored_by(&whole.tree(), name)?))))
+        });
         let caches = order.caches.iter().map(|(path, folder)| {
             let root = Root::from_fd(open(caller, folder)?, path);
             Ok((path.clone(), Arc::new(HostFolder(root))))

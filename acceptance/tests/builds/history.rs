@@ -1,0 +1,76 @@
+//! `docker buildx history` shows builds that run, and those that have ended, also after the death of the daemon.
+
+use crate::Bench;
+use crate::project::Project;
+use acceptance::docker::Docker;
+use acceptance::nodes::IMAGE;
+use acceptance::programs::Programs;
+use acceptance::suite::Case;
+use acceptance::wait;
+use std::time::Duration;
+
+/// The cases.
+pub const CASES: &[Case<Bench>] = &[
+    ("the_history_outlives_the_daemon", the_history_outlives_the_daemon),
+    ("the_history_shows_a_build_that_runs", the_history_shows_a_build_that_runs),
+];
+
+const SOON: Duration = Duration::from_secs(30);
+
+/// The ids of builds with this status, the newest first.
+fn builds(docker: &Docker, status: &str) -> Vec<String> {
+    let listed = docker.ok(&format!("buildx history ls --format {{{{.Ref}}}} --filter status={status}"));
+    listed.lines().map(|id| id.rsplit('/').next().unwrap_or_default().to_owned()).collect()
+}
+
+fn said(docker: &Docker, question: &str, build: &str) -> String {
+    let answer = docker.try_run(["buildx", "history", question, build]);
+    answer.out + &answer.err
+}
+
+fn the_history_outlives_the_daemon(bench: &Bench) {
+    let docker = bench.docker();
+    let project = |end| {
+        Project::new(&format!(
+            "FROM {IMAGE}\nRUN yes $(seq 200) | head -c 2500000; echo $((6 * 7))-kept; {end}\n"
+        ))
+    };
+    project("true").build(&docker, "--no-cache");
+    assert_ne!(project("exit 7").try_build(&docker, "").code, 0);
+    let (good, bad) = (builds(&docker, "completed").remove(0), builds(&docker, "error").remove(0));
+    let folder =
+        bench.nodes.playground().node(1).unwrap_or_else(|e| panic!("{e}")).data.join("builds/history");
+    let record =
+        |id: &str| folder.join(format!("{}.json", gantry_model::digest::Digest::of(id.as_bytes()).hex()));
+    wait::until("the records are written", SOON, || {
+        wait::that(record(&good).exists() && record(&bad).exists(), "one is missing")
+    });
+    bench.nodes.kill_daemon(1);
+    bench.nodes.start_daemon(1);
+    let log = said(&docker, "logs", &good);
+    assert!(
+        log.contains("42-kept") && log.contains("earlier output of this build is not kept"),
+        "{log:.2000}"
+    );
+    let failure = said(&docker, "inspect", &bad);
+    assert!(failure.contains("exit code: 7") && failure.contains("Build Steps:"), "{failure}");
+    docker.ok(&format!("buildx history rm {good}"));
+    assert!(!builds(&docker, "completed").contains(&good) && !record(&good).exists());
+}
+
+fn the_history_shows_a_build_that_runs(bench: &Bench) {
+    let docker = bench.docker();
+    let project = Project::new(&format!("FROM {IMAGE}\nRUN sleep 8644\n"));
+    let mut client = Programs(vec![docker.spawn(&format!("build -q {}", project.path().display()))]);
+    wait::until("the build is listed", SOON, || {
+        wait::that(builds(&docker, "running").len() == 1, "it is not")
+    });
+    let build = builds(&docker, "running").remove(0);
+    assert!(said(&docker, "rm", &build).contains("still runs"));
+    let interrupt = rustix::process::Signal::INT;
+    rustix::process::kill_process(rustix::process::Pid::from_child(&client.0[0]), interrupt)
+        .expect("interrupt");
+    wait::finish(&mut client.0[0]).expect("the client");
+    wait::until("the build has ended", SOON, || wait::that(builds(&docker, "running").is_empty(), "it runs"));
+    assert!(said(&docker, "inspect", &build).contains("Canceled"));
+}

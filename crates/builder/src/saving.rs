@@ -1,0 +1,241 @@
+//! A cache outside this node saves stages whose layers it lacks.
+//!
+//! The key of `COPY --from=build` has the digest of the copied files, and those exist only after the stage `build` has run. But a
+//! cache usually has only the layers of the image. So it also tells that digest, for the definition of the stage that gave it. Before
+//! anything runs, a walk through the steps finds out for which of them that is enough.
+
+use crate::definition::{Definition, read_key, stages_read};
+use crate::journal::Entry;
+use crate::request::Fresh;
+use crate::stages::{Prepared, all_files, working};
+use crate::step::{self, Below, Key};
+use crate::work::{Earlier, Finished, Work};
+use futures_util::FutureExt;
+use gantry_dockerfile::{Evaluated, Source, StageId, Step};
+use gantry_images::catalog::LayerRef;
+use gantry_model::digest::Digest;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// So many steps of one build can do without their stages. The time to choose them grows with the square.
+const MOST_RECALLED: usize = 128;
+
+/// A step, by its stage and its place among the steps that make a layer.
+type StepId = (StageId, usize);
+
+/// What a cache saves of one build.
+#[derive(Debug, Default)]
+pub(crate) struct Saving {
+    /// These do not run.
+    pub stages: BTreeSet<StageId>,
+    /// The steps that would read them.
+    pub steps: BTreeMap<StepId, Read>,
+}
+
+/// What a step has read from stages.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Read {
+    /// Its [`read_key`].
+    pub key: Digest,
+    /// The digest of the files.
+    pub files: Digest,
+}
+
+impl Saving {
+    /// Finds out what the caches of a build save.
+    pub async fn of(build: &Prepared) -> Saving {
+        let (work, request) = (&*build.work, &build.work.request);
+        if request.cache_from.is_empty() || request.exports_all_stages || request.fresh == Fresh::All {
+            return Saving::default();
+        }
+        let in_image = in_image(&build.stages, build.target.stage);
+        let steps = build.stages.iter().filter(|stage| in_image.contains(&stage.stage)).flat_map(numbered);
+        let reading = steps.filter(|(_, step)| stages_read(&step.operation).next().is_some());
+        let Some((last, _)) = reading.last() else { return Saving::default() };
+        let platform = request.options.target_platform.to_string();
+        let entry = work.journal.begin("[internal] compare stages with the cache", &platform);
+        let (foreseen, here, recalled) = Default::default();
+        let mut walk = Walk { work, entry, in_image: &in_image, last, foreseen, here, recalled };
+        for stage in &build.stages {
+            if walk.through(stage).await.is_none() && walk.ends_at(stage).await {
+                break;
+            }
+        }
+        let _told = walk.entry.done(Ok(()));
+        Saving::without_a_mix(&build.stages, &in_image, walk.recalled)
+    }
+
+    /// An image must not have files of two runs of a stage, because they may not fit together. So if a stage has to run for one step,
+    /// no step takes what came of it from the cache.
+    fn without_a_mix(
+        stages: &[Arc<Evaluated>],
+        in_image: &BTreeSet<StageId>,
+        mut recalled: Vec<(StepId, Read)>,
+    ) -> Saving {
+        recalled.truncate(MOST_RECALLED);
+        loop {
+            let steps: BTreeMap<StepId, Read> = recalled.iter().copied().collect();
+            let (mut saved, mut needed) = (BTreeSet::new(), BTreeSet::new());
+            let mut is_mixed = false;
+            // Each stage comes before those that it needs.
+            for stage in stages.iter().rev() {
+                let is_saved = saved.contains(&stage.stage) && !in_image.contains(&stage.stage);
+                let runs = !is_saved || needed.contains(&stage.stage);
+                is_mixed |= is_saved && runs && working(stage).next().is_some();
+                if runs {
+                    saved.remove(&stage.stage);
+                    needed.extend(base(stage));
+                }
+                if is_saved {
+                    saved.extend(base(stage));
+                }
+                for (id, step) in numbered(stage) {
+                    let readers = if runs && !steps.contains_key(&id) { &mut needed } else { &mut saved };
+                    readers.extend(stages_read(&step.operation));
+                }
+            }
+            if !is_mixed || recalled.pop().is_none() {
+                return Saving { stages: saved, steps };
+            }
+        }
+    }
+}
+
+fn base(stage: &Evaluated) -> Option<StageId> {
+    match stage.from {
+        Source::Stage(id) => Some(id),
+        _ => None,
+    }
+}
+
+/// The target, the stage that it begins with, and so on: their layers are those of the image.
+fn in_image(stages: &[Arc<Evaluated>], target: StageId) -> BTreeSet<StageId> {
+    let mut found = BTreeSet::from([target]);
+    for stage in stages.iter().rev() {
+        found.extend(base(stage).filter(|_| found.contains(&stage.stage)));
+    }
+    found
+}
+
+fn numbered(stage: &Arc<Evaluated>) -> impl Iterator<Item = (StepId, &Step)> {
+    working(stage).enumerate().map(|(at, step)| ((stage.stage, at), step))
+}
+
+/// What is known of a stage that has not run.
+#[derive(Clone)]
+struct Foreseen {
+    definition: Definition,
+    /// None: a step would have to run.
+    layers: Option<Vec<LayerRef>>,
+    /// Whether this node has the layers.
+    is_here: bool,
+}
+
+impl Foreseen {
+    fn of(layers: &[LayerRef]) -> Foreseen {
+        Foreseen { definition: Definition::of(layers), layers: Some(layers.to_vec()), is_here: true }
+    }
+}
+
+/// A walk through the steps that runs none and fetches no result. It gives a stage up at an error: the stage then runs, and the right
+/// step tells the error.
+struct Walk<'a> {
+    work: &'a Work,
+    entry: Entry,
+    in_image: &'a BTreeSet<StageId>,
+    /// The last step of the image that reads a stage.
+    last: StepId,
+    foreseen: BTreeMap<StageId, Foreseen>,
+    /// The stages whose results this node has. They count before what a cache tells.
+    here: Earlier,
+    /// The steps of the image that are found by what a cache tells, in their order.
+    recalled: Vec<(StepId, Read)>,
+}
+
+impl Walk<'_> {
+    /// Whether nothing more can be saved if a step of this stage has to run.
+    async fn ends_at(&self, stage: &Evaluated) -> bool {
+        self.in_image.contains(&stage.stage)
+            || self.work.caches().await.iter().all(|cache| cache.reads().is_empty())
+    }
+
+    /// None: the stage has no definition, or the walk ends in it.
+    async fn through(&mut self, stage: &Arc<Evaluated>) -> Option<()> {
+        if self.work.request.fresh.has(self.work.name(stage.stage)) {
+            return None;
+        }
+        let mut so_far = match &stage.from {
+            Source::Scratch => Foreseen::of(&[]),
+            Source::Stage(id) => self.foreseen.get(id)?.clone(),
+            from => match self.work.images.of(from, &stage.platform).await.ok()? {
+                Some(base) => Foreseen::of(&base.layers),
+                None => self.step(stage, &all_files(stage), Foreseen::of(&[])).await?.0,
+            },
+        };
+        for (id, step) in numbered(stage) {
+            let (next, read) = self.step(stage, step, so_far).await?;
+            self.recalled.extend(read.map(|read| (id, read)));
+            if id == self.last || next.layers.is_none() && self.ends_at(stage).await {
+                return None;
+            }
+            so_far = next;
+        }
+        if let Some(layers) = so_far.layers.clone().filter(|_| so_far.is_here) {
+            let finished = Arc::new(Finished { layers, ..Finished::default() });
+            self.here.insert(stage.stage, std::future::ready(Ok(finished)).boxed().shared());
+        }
+        self.foreseen.insert(stage.stage, so_far);
+        Some(())
+    }
+
+    /// What is known after one more step, and what a cache has told of its files.
+    async fn step(
+        &self,
+        stage: &Evaluated,
+        step: &Step,
+        so_far: Foreseen,
+    ) -> Option<(Foreseen, Option<Read>)> {
+        let (work, operation) = (self.work, &step.operation);
+        step::check(work, step).ok()?;
+        let layers = so_far.layers.as_deref();
+        let below = Below { stage, layers: layers.unwrap_or_default(), earlier: &self.here };
+        let key = match stages_read(operation).all(|id| self.here.contains_key(&id)) {
+            true => Some(step::key(work, below, step, &self.entry).await.ok()?),
+            false => None,
+        };
+        let read = read_key(work, operation, |id| Some(self.foreseen.get(&id)?.definition));
+        let definition = match read {
+            Some(read) => so_far.definition.then_reading(work, below, operation, read),
+            None => so_far.definition.then(&key.as_ref()?.own),
+        };
+        let unknown = Foreseen { definition, layers: None, is_here: false };
+        match (layers, key, read) {
+            (Some(_), Some(key), _) => {
+                Some((self.find(below, &key, definition).await.unwrap_or(unknown), None))
+            }
+            (Some(_), None, Some(read)) if self.in_image.contains(&stage.stage) => {
+                for files in work.caches().await.iter().filter_map(|cache| cache.reads().get(&read)) {
+                    let key = Key::with_files(work, below, operation, *files);
+                    if let Some(found) = self.find(below, &key, definition).await {
+                        return Some((found, Some(Read { key: read, files: *files })));
+                    }
+                }
+                Some((unknown, None))
+            }
+            _ => Some((unknown, None)),
+        }
+    }
+
+    /// The result of a step on this node or, for the image, in a cache.
+    async fn find(&self, below: Below<'_>, key: &Key, definition: Definition) -> Option<Foreseen> {
+        if let Some(record) = self.work.builder.inner.images.step(&key.digest) {
+            return Some(Foreseen { definition, layers: Some(record.layers), is_here: true });
+        }
+        if !self.in_image.contains(&below.stage.stage) {
+            return None;
+        }
+        let layer = self.work.caches().await.iter().find_map(|cache| cache.layer(&key.digest))?;
+        let layers = below.layers.iter().chain([layer]).cloned().collect();
+        Some(Foreseen { definition, layers: Some(layers), is_here: false })
+    }
+}
