@@ -117,6 +117,7 @@ pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<Know
     let mut copier = Copier::new(copy, layer)?;
     for (index, item) in copy.items.iter().enumerate() {
         let input = inputs.get(index).copied().unwrap_or(Input::Nothing);
+        copier.writer.known = KnownFiles::default();
         match (item, input) {
             (Item::Files { selection, unpack, .. }, Input::Tree(tree)) => {
                 let sieve = Sieve::new(selection, &copy.exclude);
@@ -221,7 +222,7 @@ impl<'a> Copier<'a> {
 
     /// Copies something that a source matches.
     fn take(&mut self, found: Match, sieve: &Sieve<'_>, unpack: bool) -> Result<()> {
-        self.writer.links.next();
+        self.writer.next();
         match found.what {
             Object::Folder(folder) => {
                 let target = Target::at(self.image.find(self.target)?, &self.new)?;

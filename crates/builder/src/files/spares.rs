@@ -27,6 +27,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Spares also hold files that their context has lost. They are dropped when those have so many bytes.
 const STALE: u64 = 64 << 20;
+/// What a lost file takes beside its bytes, at most: the rest of its last block.
+const BLOCK: u64 = 4096;
 
 /// An empty folder for spares. Dropping it removes the folder.
 pub(crate) trait Room: std::fmt::Debug + Send + 'static {
@@ -94,11 +96,16 @@ impl Spares {
         state.stock.as_ref().map_or(0, size)
     }
 
-    /// Gives the spares to the next context, which lacks `lost` bytes of this one's files. `unchanged` tells the new number of a folder
-    /// in which all is as before.
-    pub fn pass_on(&self, next: &Spares, lost: u64, unchanged: impl Fn(usize) -> Option<usize>) {
+    /// Gives the spares to the next context, which lacks so many of this one's files and bytes. `unchanged` tells the new number of
+    /// a folder in which all is as before.
+    pub fn pass_on(
+        &self,
+        next: &Spares,
+        (files, bytes): (usize, u64),
+        unchanged: impl Fn(usize) -> Option<usize>,
+    ) {
         let Some(mut stock) = self.lock().stock().take() else { return };
-        stock.stale = stock.stale.saturating_add(lost);
+        stock.stale = stock.stale.saturating_add(bytes).saturating_add(files as u64 * BLOCK);
         let whole = stock.whole.into_iter();
         stock.whole = whole.filter_map(|(before, notes)| Some((unchanged(before)?, notes))).collect();
         if stock.stale <= STALE && !stock.whole.is_empty() {

@@ -96,11 +96,27 @@ fn a_layer_with_spares_is_the_same_as_one_without() {
             prune(&lab);
             let without = lab.build(&client, &text).await.built().clone();
             assert_eq!(with.layers.last(), without.layers.last(), "{script}; {instructions}");
-            // An archive is read from the files, and compared with the digest.
-            let images = &lab.node.images;
-            let image = images.put_built(&with.config, &with.layers, &[], &Default::default()).unwrap();
-            images.save(&[image.to_string()], &mut std::io::sink()).unwrap();
+            compare_with_digests(&lab, &with);
         }
+    });
+}
+
+/// An archive is read from the files, and compared with the digests.
+fn compare_with_digests(lab: &Lab, built: &Built) {
+    let images = &lab.node.images;
+    let image = images.put_built(&built.config, &built.layers, &[], &Default::default()).unwrap();
+    images.save(&[image.to_string()], &mut std::io::sink()).unwrap();
+}
+
+#[test]
+fn the_note_of_a_file_does_not_count_after_a_later_source() {
+    on_lab(async |lab| {
+        let (client, spares) = prepared(&lab, "c").await;
+        // To the layer, this is a new file that has got the inode of a replaced one.
+        fs::write(rooms(&lab)[0].join("files/tree/c/f"), "other\n").unwrap();
+        let built = lab.build(&client, "FROM BASE\nCOPY tree z /t/\n").await;
+        assert!(moved(&top(&lab, built.built()), &spares).contains(&"c"));
+        compare_with_digests(&lab, built.built());
     });
 }
 
@@ -119,7 +135,7 @@ fn spares_wait_for_their_copy_through_builds_that_do_not_need_them() {
 }
 
 #[test]
-fn spares_go_with_a_prune_with_a_restart_and_with_a_large_file() {
+fn spares_go_with_a_prune_with_a_restart_and_with_lost_files() {
     on_lab(async |lab| {
         prepared(&lab, "pruned").await;
         // The files have some 25 000 bytes, and each small one has a note of more than 30.
@@ -127,11 +143,15 @@ fn spares_go_with_a_prune_with_a_restart_and_with_a_large_file() {
         prune(&lab);
         until("the spares are gone", || rooms(&lab).is_empty()).await;
 
-        let (client, _) = prepared(&lab, "large").await;
-        for (script, rooms_left) in [("head -c 65M /dev/zero >z/large", 1), ("rm z/large", 0)] {
-            change(&client, script);
-            lab.build(&client, "FROM BASE\nCOPY tree /first-large\n").await.built();
-            assert_eq!(rooms(&lab).len(), rooms_left, "{script}");
+        // The first file alone is too small to end the spares.
+        let many = "head -c 63M /dev/zero >z/lost; touch $(seq -f z/lost%g 300)";
+        for (name, made) in [("large", "head -c 65M /dev/zero >z/lost"), ("many", many)] {
+            let (client, _) = prepared(&lab, name).await;
+            for (script, rooms_left) in [(made, 1), ("rm z/lost*", 0)] {
+                change(&client, script);
+                lab.build(&client, &format!("FROM BASE\nCOPY tree /first-{name}\n")).await.built();
+                assert_eq!(rooms(&lab).len(), rooms_left, "{script}");
+            }
         }
 
         prepared(&lab, "restarted").await;

@@ -268,7 +268,8 @@ impl Fresh {
     fn take_spares(&self) {
         let Some((old, _)) = &self.old else { return };
         let kept = self.repeated.iter().filter_map(|(new, _)| self.index.get(*new));
-        let lost = kept.fold(old.index.size(), |lost, record| lost.saturating_sub(record.size));
+        let bytes = kept.fold(old.index.size(), |lost, record| lost.saturating_sub(record.size));
+        let lost = (old.index.len().saturating_sub(self.repeated.len()), bytes);
         old.place.spares.pass_on(&self.place.spares, lost, |folder| {
             let at = self.repeated.binary_search_by_key(&folder, |(_, before)| *before).ok()?;
             unchanged(&self.repeated[at..], &self.index, &old.index).map(|_| self.repeated[at].0)

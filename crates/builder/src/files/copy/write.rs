@@ -25,7 +25,7 @@ const SMALL: usize = 64 * 1024;
 pub(super) struct Writer<'a> {
     access: Access<'a>,
     pub links: Links,
-    /// Files that came in spares.
+    /// Files that came in spares with the last match. A later match may replace a file, and a new one may get its inode's number.
     pub known: KnownFiles,
     buffer: Vec<u8>,
     crew: Crew,
@@ -38,6 +38,12 @@ impl<'a> Writer<'a> {
         let (known, crew, times) = Default::default();
         let links = Links::new(image)?;
         Ok(Writer { access: (owner, mode), links, known, buffer: vec![0; SMALL], crew, times })
+    }
+
+    /// Begins the next match.
+    pub fn next(&mut self) {
+        self.links.next();
+        self.known = KnownFiles::default();
     }
 
     /// Copies what is in a folder.
