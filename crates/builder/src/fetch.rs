@@ -81,8 +81,8 @@ pub(crate) async fn find(work: &Work, operation: &Operation, entry: &Entry) -> R
 
 /// A build asks for an item once. An address may serve only once, or give something else each time.
 async fn once(work: &Work, item: &Item, ask: impl Future<Output = Result<Fetched>>) -> Result<Fetched> {
-    let cell = work.fetched.of(format!("{item:?}"));
-    Ok(Fetched::clone(cell.get_or_try_init(async || ask.await.map(Arc::new)).await?))
+    let fetched = work.fetched.of(format!("{item:?}"), async { ask.await.map(Arc::new) }).await?;
+    Ok(Fetched::clone(&fetched))
 }
 
 /// Compares what came with what was expected.

@@ -5,6 +5,7 @@
 //! anything runs, a walk through the steps finds out for which of them that is enough.
 
 use crate::definition::{Definition, read_key, stages_read};
+use crate::error::Result;
 use crate::journal::Entry;
 use crate::request::Fresh;
 use crate::stages::{Prepared, all_files, working};
@@ -57,7 +58,8 @@ impl Saving {
         let (foreseen, here, recalled) = Default::default();
         let mut walk = Walk { work, entry, in_image: &in_image, last, foreseen, here, recalled };
         for stage in &build.stages {
-            if walk.through(stage).await.is_none() && walk.ends_at(stage).await {
+            let Ok(is_foreseen) = walk.through(stage).await else { break };
+            if !is_foreseen && walk.ends_at(stage).await {
                 break;
             }
         }
@@ -137,8 +139,8 @@ impl Foreseen {
     }
 }
 
-/// A walk through the steps that runs none and fetches no result. It gives a stage up at an error: the stage then runs, and the right
-/// step tells the error.
+/// A walk through the steps that runs none and fetches no result. It ends at an error: the stage then runs, and the right step
+/// tells the error.
 struct Walk<'a> {
     work: &'a Work,
     entry: Entry,
@@ -159,24 +161,25 @@ impl Walk<'_> {
             || self.work.caches().await.iter().all(|cache| cache.reads().is_empty())
     }
 
-    /// None: the stage has no definition, or the walk ends in it.
-    async fn through(&mut self, stage: &Arc<Evaluated>) -> Option<()> {
+    /// False: the stage has no definition, or the walk ends in it.
+    async fn through(&mut self, stage: &Arc<Evaluated>) -> Result<bool> {
         if self.work.request.fresh.has(self.work.name(stage.stage)) {
-            return None;
+            return Ok(false);
         }
-        let mut so_far = match &stage.from {
-            Source::Scratch => Foreseen::of(&[]),
-            Source::Stage(id) => self.foreseen.get(id)?.clone(),
-            from => match self.work.images.of(from, &stage.platform).await.ok()? {
-                Some(base) => Foreseen::of(&base.layers),
-                None => self.step(stage, &all_files(stage), Foreseen::of(&[])).await?.0,
+        let begun = match &stage.from {
+            Source::Scratch => Some(Foreseen::of(&[])),
+            Source::Stage(id) => self.foreseen.get(id).cloned(),
+            from => match self.work.images.of(from, &stage.platform).await? {
+                Some(base) => Some(Foreseen::of(&base.layers)),
+                None => self.step(stage, &all_files(stage), Foreseen::of(&[])).await?.map(|(next, _)| next),
             },
         };
+        let Some(mut so_far) = begun else { return Ok(false) };
         for (id, step) in numbered(stage) {
-            let (next, read) = self.step(stage, step, so_far).await?;
+            let Some((next, read)) = self.step(stage, step, so_far).await? else { return Ok(false) };
             self.recalled.extend(read.map(|read| (id, read)));
             if id == self.last || next.layers.is_none() && self.ends_at(stage).await {
-                return None;
+                return Ok(false);
             }
             so_far = next;
         }
@@ -185,31 +188,32 @@ impl Walk<'_> {
             self.here.insert(stage.stage, std::future::ready(Ok(finished)).boxed().shared());
         }
         self.foreseen.insert(stage.stage, so_far);
-        Some(())
+        Ok(true)
     }
 
-    /// What is known after one more step, and what a cache has told of its files.
+    /// What is known after one more step, and what a cache has told of its files. None: the step has no definition.
     async fn step(
         &self,
         stage: &Evaluated,
         step: &Step,
         so_far: Foreseen,
-    ) -> Option<(Foreseen, Option<Read>)> {
+    ) -> Result<Option<(Foreseen, Option<Read>)>> {
         let (work, operation) = (self.work, &step.operation);
-        step::check(work, step).ok()?;
+        step::check(work, step)?;
         let layers = so_far.layers.as_deref();
         let below = Below { stage, layers: layers.unwrap_or_default(), earlier: &self.here };
         let key = match stages_read(operation).all(|id| self.here.contains_key(&id)) {
-            true => Some(step::key(work, below, step, &self.entry).await.ok()?),
+            true => Some(step::key(work, below, step, &self.entry).await?),
             false => None,
         };
         let read = read_key(work, operation, |id| Some(self.foreseen.get(&id)?.definition));
-        let definition = match read {
-            Some(read) => so_far.definition.then_reading(work, below, operation, read),
-            None => so_far.definition.then(&key.as_ref()?.own),
+        let definition = match (read, &key) {
+            (Some(read), _) => so_far.definition.then_reading(work, below, operation, read),
+            (None, Some(key)) => so_far.definition.then(&key.own),
+            (None, None) => return Ok(None),
         };
         let unknown = Foreseen { definition, layers: None, is_here: false };
-        match (layers, key, read) {
+        Ok(match (layers, key, read) {
             (Some(_), Some(key), _) => {
                 Some((self.find(below, &key, definition).await.unwrap_or(unknown), None))
             }
@@ -217,13 +221,13 @@ impl Walk<'_> {
                 for files in work.caches().await.iter().filter_map(|cache| cache.reads().get(&read)) {
                     let key = Key::with_files(work, below, operation, *files);
                     if let Some(found) = self.find(below, &key, definition).await {
-                        return Some((found, Some(Read { key: read, files: *files })));
+                        return Ok(Some((found, Some(Read { key: read, files: *files }))));
                     }
                 }
                 Some((unknown, None))
             }
             _ => Some((unknown, None)),
-        }
+        })
     }
 
     /// The result of a step on this node or, for the image, in a cache.

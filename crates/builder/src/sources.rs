@@ -15,17 +15,20 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 
-/// Values that are made once, by whoever needs them first.
-pub(crate) struct Cells<K, V>(Mutex<BTreeMap<K, Arc<OnceCell<Arc<V>>>>>);
+/// Values that are made once, by whoever needs them first. An error is final, too: a silent server is waited for only once.
+pub(crate) struct Cells<K, V>(Mutex<BTreeMap<K, Arc<Cell<V>>>>);
+
+type Cell<V> = OnceCell<Result<Arc<V>>>;
 
 impl<K: Ord, V> Cells<K, V> {
     pub fn new() -> Self {
         Self(Mutex::default())
     }
 
-    pub fn of(&self, key: K) -> Arc<OnceCell<Arc<V>>> {
-        let mut cells = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(cells.entry(key).or_default())
+    /// The value of a key. `make` runs if there is none yet.
+    pub async fn of(&self, key: K, make: impl Future<Output = Result<Arc<V>>>) -> Result<Arc<V>> {
+        let cell = Arc::clone(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default());
+        cell.get_or_init(|| make).await.clone()
     }
 }
 
@@ -78,8 +81,7 @@ impl Images {
     }
 
     async fn find(&self, name: &NamedImage, platform: &Platform) -> Result<Arc<BaseImage>> {
-        let cell = self.known.of((name.clone(), platform.clone()));
-        let find = async || {
+        let find = async {
             let (builder, inputs, journal) = (&self.builder, &*self.inputs, &self.journal);
             let found = match name {
                 NamedImage::Reference(name) => {
@@ -91,7 +93,7 @@ impl Images {
             };
             found.map(Arc::new)
         };
-        let image = cell.get_or_try_init(find).await?;
+        let image = self.known.of((name.clone(), platform.clone()), find).await?;
         if let Some(manifest) = &image.manifest {
             let uri = match name {
                 NamedImage::Reference(name) => package_url(name, platform),
@@ -99,6 +101,6 @@ impl Images {
             };
             self.note(Material { uri, algorithm: "sha256", digest: manifest.hex() });
         }
-        Ok(Arc::clone(image))
+        Ok(image)
     }
 }

@@ -135,12 +135,12 @@ impl Work {
             _ => None,
         };
         let demand = self.demands.get(source).cloned().unwrap_or_default();
-        let cell = self.contexts.of(source.clone());
-        let context = cell.get_or_try_init(|| self.inputs.files(name, demand, &self.journal)).await?;
+        let files = async { self.inputs.files(name, demand, &self.journal).await };
+        let context = self.contexts.of(source.clone(), files).await?;
         if let Some(material) = context.material() {
             self.images.note(material.clone());
         }
-        Ok(Arc::clone(context))
+        Ok(context)
     }
 
     /// Which times an operation's result gets.

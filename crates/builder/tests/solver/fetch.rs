@@ -337,5 +337,8 @@ fn a_build_that_looks_into_a_cache_asks_for_a_url_once() {
         let outcome = lab.build(&client, &text).await;
         assert_eq!(lab.read(outcome.built(), "/f").as_deref(), Some("once"));
         assert_eq!(server.asked(), [200]);
+        let missing = lab.build(&client, &text.replacen("/f ", "/none ", 1)).await;
+        assert!(missing.error().contains("404"), "{}", missing.error());
+        assert_eq!(server.asked(), [404]);
     });
 }
