@@ -26,6 +26,8 @@ pub const FOR_TESTS: &[Package] = &[
         shown_by: &["/usr/lib/python3/dist-packages/seccomp.cpython-311-x86_64-linux-gnu.so"],
     },
     Package { name: "git", shown_by: &["/usr/bin/git", "/usr/local/bin/git"] },
+    Package { name: "bzip2", shown_by: &["/usr/bin/bzip2", "/bin/bzip2"] },
+    Package { name: "xz-utils", shown_by: &["/usr/bin/xz"] },
     Package { name: "openssh-client", shown_by: &["/usr/bin/ssh-agent"] },
     Package { name: "docker.io", shown_by: &["/usr/sbin/dockerd"] },
     Package { name: "containerd", shown_by: &["/usr/bin/ctr"] },

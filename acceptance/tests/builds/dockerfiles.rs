@@ -41,11 +41,12 @@ fn samples(bench: &Bench, name: &str) {
         let recorded = record(bench, samples.iter().map(|(sample, _)| *sample));
         return std::fs::write(&path, recorded).unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
     }
-    let (clients, mut wrong) = ([("docker", bench.docker()), ("gantry", bench.gantry())], Vec::new());
-    let base = import_base(&clients[0].1);
+    // The second client would find all steps of the first one.
+    let clients = [("docker", bench.docker(), ""), ("gantry", bench.gantry(), "--no-cache")];
+    let (base, mut wrong) = (import_base(&clients[0].1), Vec::new());
     for (sample, expected) in samples {
-        for (client, docker) in &clients {
-            let (made, told) = build(docker, sample, &base);
+        for (client, docker, flags) in &clients {
+            let (made, told) = build(docker, flags, sample, &base);
             if made.trim() != expected.trim() {
                 wrong.push(format!(
                     "{client} build: {sample}expected:\n{}\nmade:\n{made}{told}",
@@ -65,8 +66,9 @@ fn record<'a>(bench: &Bench, samples: impl Iterator<Item = &'a str>) -> String {
         Dockerd::start_from(&tree, &netns, &bench.nodes.registry()).unwrap_or_else(|e| panic!("{e}"));
     let docker = bench.docker().at(&dockerd.socket());
     let base = import_base(&docker);
-    let recorded = samples
-        .map(|sample| format!("{TITLE}{}\n{RESULT}{}", sample.trim_end(), build(&docker, sample, &base).0));
+    let recorded = samples.map(|sample| {
+        format!("{TITLE}{}\n{RESULT}{}", sample.trim_end(), build(&docker, "", sample, &base).0)
+    });
     recorded.collect::<Vec<_>>().join("\n")
 }
 
@@ -77,7 +79,7 @@ fn import_base(docker: &Docker) -> Seen {
 }
 
 /// What a sample makes, and what the client has said if it fails.
-fn build(docker: &Docker, sample: &str, base: &Seen) -> (String, String) {
+fn build(docker: &Docker, flags: &str, sample: &str, base: &Seen) -> (String, String) {
     let lines = || sample.lines().skip(1);
     let marked = |mark| lines().filter_map(|line| line.strip_prefix(mark)).collect::<Vec<_>>().join("\n");
     let dockerfile = lines().filter(|line| !line.starts_with("$ ") && !line.starts_with("> "));
@@ -86,7 +88,7 @@ fn build(docker: &Docker, sample: &str, base: &Seen) -> (String, String) {
     script.args(["-ec", &format!("umask 022\n{}", marked("$ "))]).current_dir(project.path());
     assert!(wait::output(&mut script).is_ok_and(|output| output.status.success()), "{script:?}");
     let arguments = marked("> ").replace("CONTEXT", &project.path().display().to_string());
-    let answer = project.try_build(docker, &format!("-t made {arguments}"));
+    let answer = project.try_build(docker, &format!("-t made {flags} {arguments}"));
     match answer.code {
         0 => (Seen::of(docker, "made:latest").beyond(base), String::new()),
         _ => ("fails\n".to_owned(), answer.err.lines().last().unwrap_or_default().to_owned()),
