@@ -13,6 +13,7 @@ use std::time::Duration;
 pub const CASES: &[Case<Bench>] = &[
     ("the_history_outlives_the_daemon", the_history_outlives_the_daemon),
     ("the_history_shows_a_build_that_runs", the_history_shows_a_build_that_runs),
+    ("no_excerpt_of_a_dockerfile_has_a_login", no_excerpt_of_a_dockerfile_has_a_login),
 ];
 
 const SOON: Duration = Duration::from_secs(30);
@@ -36,6 +37,7 @@ fn the_history_outlives_the_daemon(bench: &Bench) {
         ))
     };
     project("true").build(&docker, "--no-cache");
+    assert!(said(&docker, "logs", &builds(&docker, "completed")[0]).contains("42-kept"));
     assert_ne!(project("exit 7").try_build(&docker, "").code, 0);
     let (good, bad) = (builds(&docker, "completed").remove(0), builds(&docker, "error").remove(0));
     let folder =
@@ -73,4 +75,19 @@ fn the_history_shows_a_build_that_runs(bench: &Bench) {
     wait::finish(&mut client.0[0]).expect("the client");
     wait::until("the build has ended", SOON, || wait::that(builds(&docker, "running").is_empty(), "it runs"));
     assert!(said(&docker, "inspect", &build).contains("Canceled"));
+}
+
+/// The history keeps a failure as its client was told it.
+fn no_excerpt_of_a_dockerfile_has_a_login(bench: &Bench) {
+    // The first line gives a warning, and the second one fails.
+    let project = Project::new("FROM scratch as a\nADD http://me:hush@127.0.0.1:1/f /\n");
+    let check = bench.docker().try_run(["build", "--check", &project.path().display().to_string()]);
+    let mut told = vec![check.out + &check.err];
+    told.extend([bench.gantry(), bench.docker()].map(|client| project.try_build(&client, "").err));
+    for text in told {
+        assert!(
+            text.contains('|') && text.contains("ADD http://127.0.0.1:1/f") && !text.contains("hush"),
+            "{text}"
+        );
+    }
 }

@@ -114,6 +114,11 @@ impl Progress {
         self.0.lock().steps.clone()
     }
 
+    /// Whether the beginning is forgotten.
+    pub(crate) fn is_late(&self) -> bool {
+        self.0.lock().is_late
+    }
+
     /// Begins to watch. Whoever comes early is told everything, others how the steps stand and what follows. `None` when too many watch.
     pub fn watch(&self) -> Option<Watcher> {
         let mut state = self.0.lock();

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
+use gantry_model::url::without_secrets as shown;
 use http::header::{
     ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LINK, LOCATION, RANGE,
     RETRY_AFTER,
@@ -571,11 +572,6 @@ fn header(text: &str) -> HeaderValue {
     // Only our own texts and validated references come here. Anything that is not a valid header value is
     // left out.
     HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
-}
-
-/// An address without its login, and without its query, which may carry a signature that is as secret as a password.
-fn shown(url: &str) -> String {
-    gantry_model::url::without_logins(url.split('?').next().unwrap_or_default())
 }
 
 fn range_starts_at(answer: &Answer, offset: u64) -> bool {

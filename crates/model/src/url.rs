@@ -15,6 +15,11 @@ pub fn without_logins(text: &str) -> String {
     shown
 }
 
+/// An address without its login, and without its query, which may carry a signature that is as secret as a password.
+pub fn without_secrets(address: &str) -> String {
+    without_logins(address.split('?').next().unwrap_or_default())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

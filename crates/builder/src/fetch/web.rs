@@ -13,7 +13,7 @@ use gantry_images::hasher::Hasher;
 use gantry_linux::root::FileTime;
 use gantry_model::build::{Entry, Kind};
 use gantry_model::digest::Digest;
-use gantry_model::url::without_logins;
+use gantry_model::url::{without_logins, without_secrets};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,8 +71,7 @@ pub(crate) async fn get(
     inputs: &dyn Inputs,
     reporter: &Reporter,
 ) -> Result<File> {
-    let shown = without_logins(url);
-    let key = inputs.permit().tenant().key(&shown);
+    let (shown, key) = (without_secrets(url), inputs.permit().tenant().key(&without_logins(url)));
     let download = |newer| download(builder.contexts().receive(&key), &shown, newer, checksum, reporter);
     let kept = builder.contexts().find(&key).and_then(|context| Some((About::of(&context)?, context)));
     let file = |about: About, context| File {

@@ -112,7 +112,8 @@ impl<B: Backend> Control for Server<B> {
 
 /// The news of a build that goes on, comes soon, or is in the history.
 pub(super) async fn watch<B: Backend>(shared: Arc<Shared<B>>, id: String) -> Result<StatusStream, Status> {
-    if shared.space.builds.get(&id).is_none()
+    // A build stays for some seconds after its end. If it was long, the history knows more of it.
+    if shared.space.builds.get(&id).is_none_or(|running| running.build.progress().is_late())
         && let Some(events) = shared.backend.replay(&id).await
     {
         return Ok(stream::iter([Ok(status::message(events))]).boxed());

@@ -6,7 +6,7 @@ mod intake;
 use super::Node;
 use super::exchange::SessionFolder;
 use super::failure::{failure, of_session};
-use super::recipe::{DOCKERIGNORE, LARGEST, Recipe, ignored_by, keeps_git, text_of};
+use super::recipe::{self, DOCKERIGNORE, LARGEST, Recipe, ignored_by, keeps_git, text_of};
 use super::running::Running;
 use crate::http::body;
 use crate::rights::admission::build::Pass;
@@ -81,7 +81,7 @@ impl Client {
         let name = &self.options.dockerfile;
         let (text, ignored) = self.definition(journal).await.map_err(|error| Failure::new(error.whole()))?;
         let recipe = Recipe::read(name, &text, ignored.as_deref());
-        let recipe = recipe.map_err(|error| failure(&error, name, &String::from_utf8_lossy(&text)))?;
+        let recipe = recipe.map_err(|error| failure(&error, name, &recipe::shown(&text)))?;
         Ok(Arc::clone(self.recipe.get_or_init(|| Arc::new(recipe))))
     }
 

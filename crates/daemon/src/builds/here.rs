@@ -6,7 +6,7 @@ mod folder;
 
 pub use files::{Source, read_order};
 
-use super::recipe::{Recipe, ignored_of, keeps_git, platforms, text_of};
+use super::recipe::{self, Recipe, ignored_of, keeps_git, platforms, text_of};
 use super::{Node, attest, check, exchange, ignored, steps};
 use crate::daemon::Daemon;
 use crate::http::ApiError;
@@ -148,7 +148,7 @@ pub async fn build(
             let built = async {
                 run(&Recipe::read(name, &text, ignored.as_deref())?, &inputs, &names, journal).await
             };
-            built.await.map_err(|error| failure(&error, name, &String::from_utf8_lossy(&text)))
+            built.await.map_err(|error| failure(&error, name, &recipe::shown(&text)))
         }
         Err(error) => Err(failure(&error, name, "")),
     };

@@ -6,9 +6,9 @@
 
 use crate::history::replace;
 use gantry_buildkit::{Change, Failure, Query, Record};
-use gantry_images::client::split_login;
 use gantry_model::build::Event;
 use gantry_model::digest::Digest;
+use gantry_model::url::{without_logins, without_secrets};
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ pub(super) struct History(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    /// The newest first.
+    /// The one that has begun or ended last comes first.
     builds: Mutex<Vec<Remembered>>,
     folder: Option<PathBuf>,
     /// One thread at a time brings the folder up to date.
@@ -47,7 +47,7 @@ impl History {
         let records = files.iter().filter(|path| path.extension().is_some_and(|end| end == RECORD));
         let records = records.filter_map(|path| serde_json::from_slice(&fs::read(path).ok()?).ok());
         let mut builds: Vec<_> = records.map(|record| Remembered { record, news: None }).collect();
-        builds.sort_by_key(|build| Reverse(build.record.started));
+        builds.sort_by_key(|build| Reverse(build.record.ended));
         let of = |build: &Remembered| [RECORD, NEWS].map(|end| file(&folder, &build.record.build, end));
         let needed: HashSet<_> = builds.iter().flat_map(of).collect();
         for path in files.iter().filter(|path| !needed.contains(*path)) {
@@ -69,8 +69,7 @@ impl History {
         if let Some(at) = builds.iter().position(|build| build.record.build == record.build) {
             record.pinned = builds.remove(at).record.pinned;
         }
-        let at = builds.partition_point(|build| build.record.started > record.started);
-        builds.insert(at, Remembered { record, news: Some(Arc::new(news)) });
+        builds.insert(0, Remembered { record, news: Some(Arc::new(news)) });
         let mut count = 0;
         let too_old = builds.extract_if(.., |Remembered { record, .. }| {
             let may_go = record.ended.is_some() && !record.pinned;
@@ -89,14 +88,16 @@ impl History {
         }
     }
 
-    /// The records that a client asks for.
+    /// The records that a client asks for. The one that has begun last comes first.
     pub fn find(&self, query: &Query) -> Vec<Record> {
         let is_wanted = |record: &&Record| {
             query.build.as_ref().is_none_or(|id| *id == record.build)
                 && !(query.only_running && record.ended.is_some())
         };
-        let most = query.limit.map_or(usize::MAX, |limit| limit as usize);
-        self.lock().iter().map(|build| &build.record).filter(is_wanted).take(most).cloned().collect()
+        let builds = self.lock();
+        let mut found: Vec<_> = builds.iter().map(|build| &build.record).filter(is_wanted).collect();
+        found.sort_by_key(|record| Reverse(record.started));
+        found.into_iter().take(query.limit.map_or(usize::MAX, |limit| limit as usize)).cloned().collect()
     }
 
     /// The news of a build that has ended.
@@ -161,12 +162,16 @@ fn file(folder: &Path, id: &str, end: &str) -> PathBuf {
     folder.join(format!("{}.{end}", Digest::of(id.as_bytes()).hex()))
 }
 
-/// Takes the logins out of URLs, such as those of contexts. Proxies have theirs in many forms, and the list of caches may have tokens.
+/// Takes the logins out of URLs, and the queries out of those of contexts. Proxies have their logins in many forms, and the list of
+/// caches may have tokens.
 fn forget_logins(record: &mut Record) {
     record
         .options
         .retain(|name, _| name != "cache-imports" && !name.to_ascii_lowercase().ends_with("_proxy"));
-    record.options.values_mut().for_each(|value| *value = split_login(value).0);
+    for (name, value) in &mut record.options {
+        let is_context = name == "context" || name.starts_with("context:");
+        *value = if is_context { without_secrets(value) } else { without_logins(value) };
+    }
 }
 
 #[cfg(test)]
@@ -179,9 +184,14 @@ mod tests {
         let time = Timestamp::from_second(number).unwrap();
         Record {
             build: format!("../{number}"),
-            options: [("context", "https://me:hush@example.org/r.git"), ("build-arg:ALL_PROXY", "me:hush@p")]
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .into(),
+            options: [
+                ("context", "https://me:hush@example.org/r.git"),
+                ("context:signed", "https://example.org/a.tar?token=hush"),
+                ("context:ssh", "ssh://me:hush@example.org/r.git"),
+                ("build-arg:ALL_PROXY", "me:hush@p"),
+            ]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
             exporters: Vec::new(),
             started: time,
             ended: Some(time),
@@ -223,9 +233,18 @@ mod tests {
         let found = history.find(&Query::default());
         assert!(found.iter().map(|record| record.started.as_second()).eq((11..=58).rev().chain([1])));
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2 * found.len());
-        assert!(found[0].options.values().eq(["https://example.org/r.git"]));
+        let kept = ["https://example.org/r.git", "https://example.org/a.tar", "ssh://example.org/r.git"];
+        assert!(found[0].options.values().eq(kept));
         assert_eq!(found[0].failure, record(0).failure);
         assert_eq!(finish(history.news("../1")), Some(news()));
+    }
+
+    #[test]
+    fn a_long_build_is_remembered_after_many_short_ones() {
+        let history = History::default();
+        finish(async { (2..=60).chain([1, 61]).for_each(|number| history.add(record(number), news())) });
+        let found = history.find(&Query::default());
+        assert!(found.iter().map(|record| record.started.as_second()).eq((13..=61).rev().chain([1])));
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub(super) const LARGEST: u64 = 16 << 20;
 pub(super) struct Recipe {
     /// Its name, as the client gave it.
     pub name: String,
-    /// Its text.
+    /// Its text, as people may see it.
     pub text: String,
     /// Its instructions.
     pub file: Arc<Dockerfile>,
@@ -38,7 +38,7 @@ impl Recipe {
     /// Reads a Dockerfile. `ignored` is the text of the file that says what the context leaves out.
     pub fn read(name: &str, text: &[u8], ignored: Option<&[u8]>) -> Result<Recipe> {
         let file = Arc::new(gantry_dockerfile::parse(text)?);
-        let (name, text) = (name.to_owned(), String::from_utf8_lossy(text).into_owned());
+        let (name, text) = (name.to_owned(), shown(text));
         Ok(Recipe { name, text, file, ignored: patterns(ignored, DOCKERIGNORE)? })
     }
 
@@ -107,6 +107,11 @@ impl Recipe {
             surroundings: surroundings(options, order),
         })
     }
+}
+
+/// The text of a Dockerfile for excerpts. Logs of CI systems and the history keep those, so its URLs have no logins.
+pub(super) fn shown(text: &[u8]) -> String {
+    gantry_model::url::without_logins(&String::from_utf8_lossy(text))
 }
 
 /// The text of the file that says what a whole context leaves out for the Dockerfile of this name.
