@@ -7,6 +7,8 @@ use std::{
     io::{BufRead, BufReader},
     path::{Path, PathBuf},
     process::Stdio,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
 };
 
 use gantry_runtime::oci::Resources;
@@ -275,6 +277,34 @@ fn a_parent_that_another_runtime_is_just_making_gets_its_cpus_too() {
         let _ = fs::remove_dir(hierarchy.path().join(&name));
     }
     assert!(output.status.success(), "{}", text(&output.stderr));
+}
+
+#[test]
+fn a_parent_that_somebody_removes_meanwhile_is_made_again() {
+    let mut sandbox = Sandbox::script("true");
+    let name = format!("{}-parent", sandbox.id);
+    sandbox.linux().cgroups_path = Some(format!("/{name}/{}", sandbox.id));
+    let hierarchies = fs::read_dir("/sys/fs/cgroup").unwrap().flatten();
+    let parents: Vec<_> = hierarchies.map(|hierarchy| hierarchy.path().join(&name)).collect();
+    // A v1 cpuset needs writes after mkdir(2), so its removal can come at the most points. Each pause meets others.
+    let cpuset = Path::new("/sys/fs/cgroup/cpuset").join(&name);
+    for pause in (1..=30).map(|round| Duration::from_micros(10 * round)) {
+        let has_ended = AtomicBool::new(false);
+        let output = std::thread::scope(|scope| {
+            let tries = std::iter::repeat_with(|| {
+                std::thread::sleep(pause);
+                fs::remove_dir(&cpuset)
+            });
+            let tries = tries.take_while(|_| !has_ended.load(Ordering::Relaxed)).take(100_000);
+            // The runtime has more patience than that.
+            scope.spawn(|| tries.flatten().take(20).count());
+            let output = sandbox.run();
+            has_ended.store(true, Ordering::Relaxed);
+            output
+        });
+        parents.iter().for_each(|parent| drop(fs::remove_dir(parent)));
+        assert!(output.status.success(), "{}", text(&output.stderr));
+    }
 }
 
 #[test]

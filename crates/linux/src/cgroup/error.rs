@@ -111,9 +111,14 @@ impl CgroupError {
     pub(super) fn is_missing(&self) -> bool {
         match self {
             Self::Folder { source, .. } | Self::Write { source, .. } | Self::Read { source, .. } => {
-                source.kind() == io::ErrorKind::NotFound
+                is_gone(source)
             }
             _ => false,
         }
     }
+}
+
+/// Whether a group is not there. The kernel says `ENODEV` if it was removed after its path was resolved.
+pub(super) fn is_gone(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV))
 }

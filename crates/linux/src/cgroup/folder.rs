@@ -10,7 +10,7 @@ use std::{
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 
-use super::{CgroupError, Version, read, write};
+use super::{CgroupError, Version, error::is_gone, read, write};
 
 /// One folder of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(super) fn create_folder(folder: &Folder) -> Result<(), CgroupError> {
                 prepared => return prepared,
             },
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound && is_another_try() => {
+            Err(error) if is_gone(&error) && is_another_try() => {
                 let parent = folder.path.parent().filter(|parent| parent.starts_with(&folder.mount));
                 let parent = parent.ok_or_else(|| fail(&folder.path, error))?;
                 create_folder(&Folder { path: parent.to_owned(), ..folder.clone() })?;

@@ -208,7 +208,10 @@ impl Sandbox {
         let out = fs::File::create(self.path("out")).unwrap();
         let err = fs::File::create(self.path("err")).unwrap();
         let status = self.command(&["create", &self.id]).stdin(Stdio::null()).stdout(out).stderr(err).ended();
-        Output { status, stdout: Vec::new(), stderr: fs::read(self.path("err")).unwrap() }
+        let stderr = fs::read(self.path("err")).unwrap();
+        // A test that fails shows this.
+        print!("{}", text(&stderr));
+        Output { status, stdout: Vec::new(), stderr }
     }
 
     /// What `state` says.
