@@ -7,12 +7,16 @@ use acceptance::nodes::IMAGE;
 use acceptance::programs::Programs;
 use acceptance::suite::Case;
 use acceptance::wait;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
     ("the_history_outlives_the_daemon", the_history_outlives_the_daemon),
     ("the_history_shows_a_build_that_runs", the_history_shows_a_build_that_runs),
+    ("no_record_has_the_command_line_of_the_client", no_record_has_the_command_line_of_the_client),
     ("no_excerpt_of_a_dockerfile_has_a_login", no_excerpt_of_a_dockerfile_has_a_login),
 ];
 
@@ -29,6 +33,12 @@ fn said(docker: &Docker, question: &str, build: &str) -> String {
     answer.out + &answer.err
 }
 
+/// The file with the record of a build.
+fn record(bench: &Bench, id: &str) -> PathBuf {
+    let name = format!("builds/history/{}.json", gantry_model::digest::Digest::of(id.as_bytes()).hex());
+    bench.nodes.playground().node(1).unwrap_or_else(|e| panic!("{e}")).data.join(name)
+}
+
 fn the_history_outlives_the_daemon(bench: &Bench) {
     let docker = bench.docker();
     let project = |end| {
@@ -40,10 +50,7 @@ fn the_history_outlives_the_daemon(bench: &Bench) {
     assert!(said(&docker, "logs", &builds(&docker, "completed")[0]).contains("42-kept"));
     assert_ne!(project("exit 7").try_build(&docker, "").code, 0);
     let (good, bad) = (builds(&docker, "completed").remove(0), builds(&docker, "error").remove(0));
-    let folder =
-        bench.nodes.playground().node(1).unwrap_or_else(|e| panic!("{e}")).data.join("builds/history");
-    let record =
-        |id: &str| folder.join(format!("{}.json", gantry_model::digest::Digest::of(id.as_bytes()).hex()));
+    let record = |id: &str| record(bench, id);
     wait::until("the records are written", SOON, || {
         wait::that(record(&good).exists() && record(&bad).exists(), "one is missing")
     });
@@ -90,4 +97,17 @@ fn no_excerpt_of_a_dockerfile_has_a_login(bench: &Bench) {
             "{text}"
         );
     }
+}
+
+fn no_record_has_the_command_line_of_the_client(bench: &Bench) {
+    let (docker, project) = (bench.docker(), Project::new(""));
+    let context = "--build-context n=http://me:hush@127.0.0.1:1/a.tar?token=hush";
+    assert_ne!(docker.with_input(&format!("build -f - {context} {}", project.path().display()), b"").code, 0);
+    let file = record(bench, &builds(&docker, "error")[0]);
+    wait::until("the record is written", SOON, || wait::that(file.exists(), "it is missing"));
+    let text = std::fs::read_to_string(file).expect("the record");
+    let record: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+    let failure = STANDARD.decode(record["failure"].as_str().expect("a failure")).expect("base64");
+    let all = text + &String::from_utf8_lossy(&failure);
+    assert!(all.contains("cannot be empty") && !all.contains("hush"), "{all}");
 }

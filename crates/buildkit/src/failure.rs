@@ -86,6 +86,12 @@ impl Failure {
         self.with("gatewayapi.ExitMessage", &json!({ "Code": code }))
     }
 
+    /// The same without the stacks that a client has added. They have its whole command line, with any passwords.
+    pub(crate) fn without_stacks(mut self) -> Failure {
+        self.details.retain(|detail| !detail.type_url.contains("/stack.Stack"));
+        self
+    }
+
     /// BuildKit's details are JSON under a name that is no protobuf type.
     fn with(mut self, name: &str, value: &Value) -> Failure {
         let type_url = format!("github.com/moby/buildkit/{name}+json");

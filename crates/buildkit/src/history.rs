@@ -76,7 +76,7 @@ pub struct Query {
     pub build: Option<String>,
     /// Only builds that have not ended.
     pub only_running: bool,
-    /// At most so many.
+    /// At most so many that have ended.
     pub limit: Option<u32>,
 }
 

@@ -3,6 +3,7 @@
 use crate::boolean;
 use crate::error::{InvalidStep, shown};
 use crate::path;
+use gantry_model::url::without_secrets;
 
 /// What `ADD` takes from a git repository.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,7 +42,7 @@ impl Git {
         for part in query.split('&').filter(|part| !part.is_empty()) {
             let (key, value) = part.split_once('=').unwrap_or((part, ""));
             git.set(&decoded(key), decoded(value))
-                .map_err(|reason| InvalidStep::Git { url: shown(url), reason })?;
+                .map_err(|reason| InvalidStep::Git { url: shown(&without_secrets(url)), reason })?;
         }
         Ok(Some(git))
     }
@@ -163,6 +164,7 @@ mod tests {
         let refused = |query: &str| Git::parse(&format!("git://h/r?{query}")).unwrap_err().to_string();
         assert!(refused("ref=a&ref=b").ends_with("ref conflicts: \"a\" vs \"b\""));
         assert!(refused("x=1").ends_with("unexpected query \"x\""));
+        assert!(!refused("token=hush").contains("hush"));
         assert!(refused("tag=").ends_with("query \"tag\" has no value"));
         let git =
             Git::parse("git://h/r?submodules=false&keep-git-dir&commit=ab&mtime=commit").unwrap().unwrap();

@@ -10,7 +10,7 @@ use crate::files::copy::is_archive;
 use crate::inputs::Inputs;
 use crate::journal::Journal;
 use gantry_dockerfile::Git;
-use gantry_model::url::without_logins;
+use gantry_model::url::without_secrets;
 use std::sync::Arc;
 
 /// A site whose repositories have always been named without a scheme.
@@ -42,7 +42,7 @@ impl Builder {
                 let file = got?;
                 let material = Material { uri: bare(url), algorithm: "sha256", digest: file.digest.hex() };
                 Ok(self
-                    .unfold(&inputs.permit().tenant().key(&without_logins(url)), file)
+                    .unfold(&inputs.permit().tenant().key(&without_secrets(url)), file)
                     .await?
                     .with_material(material))
             };

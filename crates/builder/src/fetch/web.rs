@@ -71,7 +71,9 @@ pub(crate) async fn get(
     inputs: &dyn Inputs,
     reporter: &Reporter,
 ) -> Result<File> {
-    let (shown, key) = (without_secrets(url), inputs.permit().tenant().key(&without_logins(url)));
+    // The key is written to the disk, so the query is only in its digest.
+    let (shown, whole) = (without_secrets(url), Digest::of(without_logins(url).as_bytes()));
+    let key = inputs.permit().tenant().key(&format!("{shown}\0{whole}"));
     let download = |newer| download(builder.contexts().receive(&key), &shown, newer, checksum, reporter);
     let kept = builder.contexts().find(&key).and_then(|context| Some((About::of(&context)?, context)));
     let file = |about: About, context| File {

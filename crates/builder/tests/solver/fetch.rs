@@ -321,6 +321,8 @@ fn the_password_of_a_url_is_sent_and_neither_shown_nor_kept() {
         let failed = lab.build(&lab.client("d"), &format!("FROM scratch\nADD {url}/missing /f\n")).await;
         let shown = format!("{} {:?} {:?}", failed.error(), outcome.events, outcome.built().config);
         assert!(shown.contains(&server.address) && !shown.contains("hush-hush"), "{shown}");
+        let (signed, inputs) = (format!("{url}/private?token=hush-hush"), lab.session(&lab.client("e")));
+        lab.builder.remote_context(&signed, false, &*inputs, &Journal::new(|_| {})).await.unwrap();
         let kept = Command::new("grep").args(["-rl", "hush-hush"]).arg(lab.node.path()).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&kept.stdout), "");
     });

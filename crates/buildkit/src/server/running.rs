@@ -131,7 +131,7 @@ impl<B: Backend> Shared<B> {
         if let Some((begun, news)) = recording {
             let record = Record {
                 ended: Some(Timestamp::now()),
-                failure: outcome.as_ref().err().cloned(),
+                failure: outcome.as_ref().err().cloned().map(Failure::without_stacks),
                 response: outcome.as_ref().ok().cloned().unwrap_or_default(),
                 steps: Steps::count(&running.build.progress().steps()),
                 ..begun

@@ -97,7 +97,13 @@ impl History {
         let builds = self.lock();
         let mut found: Vec<_> = builds.iter().map(|build| &build.record).filter(is_wanted).collect();
         found.sort_by_key(|record| Reverse(record.started));
-        found.into_iter().take(query.limit.map_or(usize::MAX, |limit| limit as usize)).cloned().collect()
+        // The limit is for builds that have ended.
+        let mut places = 0..query.limit.unwrap_or(u32::MAX);
+        found
+            .into_iter()
+            .filter(|record| record.ended.is_none() || places.next().is_some())
+            .cloned()
+            .collect()
     }
 
     /// The news of a build that has ended.
@@ -228,6 +234,8 @@ mod tests {
             history.change("../2", Change::Remove).await.unwrap_err();
         });
         assert_eq!(history.find(&Query { only_running: true, ..Query::default() }).len(), 1);
+        let found = history.find(&Query { limit: Some(1), ..Query::default() });
+        assert!(found.iter().map(|record| record.started.as_second()).eq([59, 2]));
         fs::write(file(folder.path(), "../59", RECORD), "{").unwrap();
         let history = History::open(folder.path().to_owned());
         let found = history.find(&Query::default());
