@@ -7,7 +7,6 @@
 //! | [`digest`] | whether files are those of an earlier build |
 //! | [`selection`] | the files of a tree that a source, `--exclude` and `--parents` mean |
 //! | `seen` | files of the host that were read before |
-//! | `spares` | folders of links that are ready before a `COPY` needs them |
 //! | `times` | times that equal builds must have in common |
 //! | [`tree`] | what is read: layers as overlayfs would merge them, a context, a folder of the host |
 //! | `index`, `attributes`, `crew` | what is known of a context's files; owner, mode and time of a file; links on all processors |
@@ -20,6 +19,5 @@ pub mod digest;
 mod index;
 mod seen;
 pub mod selection;
-mod spares;
 pub(crate) mod times;
 pub mod tree;

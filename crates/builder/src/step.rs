@@ -229,7 +229,7 @@ fn write(
     operation: &Operation,
     (trees, fetched): (&Trees, &[Fetched]),
     folders: &[PathBuf],
-    mut draft: Draft,
+    draft: Draft,
     has_own_files: bool,
 ) -> Result<Draft> {
     let upper = draft.upper();
@@ -240,7 +240,7 @@ fn write(
                 command.items.iter().zip(fetched).map(|(item, fetched)| Ready::of(item, trees, fetched));
             let sources = sources.collect::<Result<Vec<_>>>()?;
             let inputs: Vec<Input<'_>> = sources.iter().map(Ready::input).collect();
-            draft.known = copy::copy(command, &inputs, &layer)?;
+            copy::copy(command, &inputs, &layer)?;
         }
         Operation::MakeFolder { path, owner } => copy::make_folder(path, owner.as_deref(), &layer)?,
         Operation::Configure | Operation::Run(_) => {}

@@ -140,7 +140,7 @@ impl Image {
                 Operation::Copy(command) => {
                     let tree = self.tree();
                     let inputs: Vec<_> = command.items.iter().map(|_| Input::Tree(&tree)).collect();
-                    copy(command, &inputs, &layer).map(drop)
+                    copy(command, &inputs, &layer)
                 }
                 Operation::MakeFolder { path, owner } => make_folder(path, owner.as_deref(), &layer),
                 other => panic!("{other:?}"),

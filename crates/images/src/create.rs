@@ -23,7 +23,7 @@ use crate::oci::{
     Compression, Descriptor, History, ImageConfig, Manifest, OCI_CONFIG, OCI_LAYER, OCI_LAYER_GZIP,
     OCI_MANIFEST, RunConfig, chain_ids,
 };
-use crate::pack::{KnownFiles, pack};
+use crate::pack::pack;
 use crate::plain;
 use crate::skeleton;
 use crate::statement::Statements;
@@ -277,7 +277,7 @@ impl Store {
             return Err(Error::Layer { layer: "of the archive".to_owned(), source });
         }
         skeleton::discard(diff)?;
-        let plain::Described { diff_id, size: tar_size, .. } = plain::describe(diff, &KnownFiles::default())?;
+        let plain::Described { diff_id, size: tar_size, .. } = plain::describe(diff)?;
         // Every folder has an entry now.
         let content = Unpacked { implied: Default::default(), ..layer.content };
         let layer = UnpackedLayer { diff_id, tar_size, compression: Compression::None, content };

@@ -3,7 +3,6 @@
 //! The tree may belong to a container, and may change while it is read. So every access stays beneath its
 //! root. If a file shrinks or grows meanwhile, it is padded or cut to the size that its header announced.
 
-mod known;
 mod parallel;
 
 use std::collections::HashMap;
@@ -14,11 +13,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use gantry_linux::root::{self, FileTime, Links, Root, RootError};
-use rustix::fs::{AtFlags, Dir, DirEntry, FileType, Mode, OFlags, Stat};
-use rustix::io::Errno;
+use gantry_linux::root::{self, FileTime, Links, Root, RootError, list_dir};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 
-pub use self::known::{Face, KnownFiles};
 use self::parallel::in_order;
 use crate::unpack::{OPAQUE, WHITEOUT, Whiteouts, is_overlay_whiteout, opaque_mark};
 
@@ -67,18 +64,13 @@ impl Found {
 
 /// Everything beneath a root, sorted by path, without the root itself. Links are not followed.
 pub fn walk(root: &Root) -> Result<Vec<Found>> {
-    walk_knowing(root, &KnownFiles::default())
-}
-
-fn walk_knowing(root: &Root, known: &KnownFiles) -> Result<Vec<Found>> {
     let mut listed = HashMap::new();
     let mut level = vec![PathBuf::new()];
     while !level.is_empty() {
         let groups: Vec<_> = level.chunks(FOLDERS).collect();
         let mut next = Vec::new();
-        let work = |group: &&[PathBuf]| {
-            group.iter().map(|folder| list(root, folder, known)).collect::<Result<Vec<_>>>()
-        };
+        let work =
+            |group: &&[PathBuf]| group.iter().map(|folder| list(root, folder)).collect::<Result<Vec<_>>>();
         in_order(&groups, work, |group, lists| {
             for (folder, list) in group.iter().zip(lists?) {
                 let folders = list.iter().filter(|found| found.kind() == FileType::Directory);
@@ -102,24 +94,18 @@ fn walk_knowing(root: &Root, known: &KnownFiles) -> Result<Vec<Found>> {
 }
 
 /// What is in a folder, the last name first.
-fn list(root: &Root, folder: &Path, known: &KnownFiles) -> Result<Vec<Found>> {
+fn list(root: &Root, folder: &Path) -> Result<Vec<Found>> {
     let fd = match root.open_dir(folder) {
         // It was removed or replaced since its parent was listed.
         Err(error) if vanished(error.kind()) => return Ok(Vec::new()),
         other => other?,
     };
-    let failed = |errno: Errno| PackError::Read { path: folder.to_owned(), source: errno.into() };
-    let own = rustix::fs::fstat(&fd).map_err(failed)?;
-    let mut entries =
-        Dir::read_from(&fd).and_then(Iterator::collect::<rustix::io::Result<Vec<_>>>).map_err(failed)?;
-    entries.retain(|entry| !matches!(entry.file_name().to_bytes(), b"." | b".."));
-    entries.sort_unstable_by(|a, b| b.file_name().cmp(a.file_name()));
-    let look = |entry: &DirEntry| {
-        let ask = || rustix::fs::statat(&fd, entry.file_name(), AtFlags::SYMLINK_NOFOLLOW).ok();
-        let stat = known.stat_of(entry.ino(), &own).or_else(ask)?;
-        Some(Found { path: folder.join(OsStr::from_bytes(entry.file_name().to_bytes())), stat })
+    let names = list_dir(fd.as_fd()).map_err(|source| PackError::Read { path: folder.to_owned(), source })?;
+    let look = |name: OsString| {
+        let stat = rustix::fs::statat(&fd, &name, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+        Some(Found { path: folder.join(name), stat })
     };
-    Ok(entries.iter().filter_map(look).collect())
+    Ok(names.into_iter().rev().filter_map(look).collect())
 }
 
 fn vanished(kind: io::ErrorKind) -> bool {
@@ -176,13 +162,13 @@ const SMALL: i64 = 4 << 20;
 /// The same for a layer, which nobody changes any more. Small files are read on all processors, because opening them
 /// takes most of the time. Gives the number of bytes in the files.
 pub(crate) fn pack_layer(root: &Root, out: &mut dyn Write) -> Result<u64> {
-    pack_found(root, &walk(root)?, &KnownFiles::default(), out)
+    pack_found(root, &walk(root)?, out)
 }
 
 /// The same for a layer that is new. Whoever has a layer with the same tar will use this folder, so the folder first loses what
 /// the tar can't say: sockets, and the likeness of a file with a whiteout.
-pub(crate) fn pack_new_layer(root: &Root, known: &KnownFiles, out: &mut dyn Write) -> Result<u64> {
-    let mut all = walk_knowing(root, known)?;
+pub(crate) fn pack_new_layer(root: &Root, out: &mut dyn Write) -> Result<u64> {
+    let mut all = walk(root)?;
     let set_time = |path: &Path, seconds| {
         let time = FileTime { seconds, nanoseconds: 0 };
         root.set_times(path, Links::Keep, (time, time))
@@ -203,24 +189,24 @@ pub(crate) fn pack_new_layer(root: &Root, known: &KnownFiles, out: &mut dyn Writ
             _ => {}
         }
     }
-    pack_found(root, &all, known, out)
+    pack_found(root, &all, out)
 }
 
-fn pack_found(root: &Root, all: &[Found], known: &KnownFiles, out: &mut dyn Write) -> Result<u64> {
+fn pack_found(root: &Root, all: &[Found], out: &mut dyn Write) -> Result<u64> {
     let links = first_names(all);
     let parts: Vec<_> = all.chunks(MANY).collect();
     let work = |part: &&[Found]| {
         let size = part.iter().fold(0, |sum: i64, found| sum.saturating_add(found.stat.st_size));
         (size <= SMALL).then(|| {
             let mut packed = Vec::with_capacity(usize::try_from(size).unwrap_or(0) + part.len() * 1024);
-            Packer::of_layer(root, &mut packed, &links, known).add_all(part).map(|bytes| (bytes, packed))
+            Packer::of_layer(root, &mut packed, &links).add_all(part).map(|bytes| (bytes, packed))
         })
     };
     let mut bytes = 0;
     in_order(&parts, work, |part, packed| {
         bytes += match packed.transpose()? {
             Some((bytes, packed)) => out.write_all(&packed).map(|()| bytes).map_err(PackError::Write)?,
-            None => Packer::of_layer(root, out, &links, known).add_all(part)?,
+            None => Packer::of_layer(root, out, &links).add_all(part)?,
         };
         Ok::<_, PackError>(())
     })?;
@@ -286,8 +272,8 @@ struct Packer<'a, 'o> {
     /// Bytes of all files so far.
     bytes: u64,
     buffer: Vec<u8>,
-    /// What is known of a layer, which nobody changes. Other trees have none.
-    still: Option<&'a KnownFiles>,
+    /// Nobody changes the tree.
+    is_still: bool,
     /// The folder of the last file in a still tree.
     parent: Option<(PathBuf, OwnedFd)>,
 }
@@ -301,16 +287,11 @@ impl<'a, 'o> Packer<'a, 'o> {
     ) -> Packer<'a, 'o> {
         let (bytes, buffer, parent, time) = Default::default();
         let folder = Path::new("");
-        Packer { root, out, whiteouts, folder, time, links, bytes, buffer, still: None, parent }
+        Packer { root, out, whiteouts, folder, time, links, bytes, buffer, is_still: false, parent }
     }
 
-    fn of_layer(
-        root: &'a Root,
-        out: &'o mut dyn Write,
-        links: &'a Names<'a>,
-        known: &'a KnownFiles,
-    ) -> Packer<'a, 'o> {
-        Packer { still: Some(known), ..Packer::new(root, out, Whiteouts::Overlay, links) }
+    fn of_layer(root: &'a Root, out: &'o mut dyn Write, links: &'a Names<'a>) -> Packer<'a, 'o> {
+        Packer { is_still: true, ..Packer::new(root, out, Whiteouts::Overlay, links) }
     }
 
     /// Gives the bytes in the files.
@@ -383,13 +364,6 @@ impl<'a, 'o> Packer<'a, 'o> {
     }
 
     fn file(&mut self, found: &Found, mut header: Header) -> Result<()> {
-        if let Some(content) = self.still.and_then(|known| known.content_of(&found.stat)) {
-            header.size = content.len() as u64;
-            self.bytes += header.size;
-            self.emit(&header)?;
-            self.out.write_all(content).map_err(PackError::Write)?;
-            return self.pad(header.size);
-        }
         let mut file = match self.open(&found.path) {
             Ok(file) => file,
             Err(error) if vanished(error.kind()) => return Ok(()),
@@ -424,7 +398,7 @@ impl<'a, 'o> Packer<'a, 'o> {
     }
 
     fn open(&mut self, path: &Path) -> std::result::Result<File, RootError> {
-        let (Some(name), Some(_)) = (path.file_name(), self.still) else {
+        let (Some(name), true) = (path.file_name(), self.is_still) else {
             // Only a regular file counts, whatever has the name now: a running container may change its files
             // meanwhile.
             return self.root.open_regular(path, Links::Keep);

@@ -22,7 +22,7 @@ use crate::content::Ingest;
 use crate::error::{Error, Result};
 use crate::hasher::Hasher;
 use crate::oci::{Descriptor, OCI_LAYER_GZIP};
-use crate::pack::{KnownFiles, PackError, pack_layer, pack_new_layer};
+use crate::pack::{PackError, pack_layer, pack_new_layer};
 use crate::skeleton;
 use crate::store::Store;
 
@@ -41,8 +41,8 @@ pub(crate) struct Described {
 }
 
 /// Describes a new layer as it will be packed from its folder.
-pub(crate) fn describe(diff: &Path, known: &KnownFiles) -> Result<Described> {
-    let (diff_id, size, bytes) = write(diff, &mut io::sink(), |root, out| pack_new_layer(root, known, out))?;
+pub(crate) fn describe(diff: &Path) -> Result<Described> {
+    let (diff_id, size, bytes) = write(diff, &mut io::sink(), pack_new_layer)?;
     Ok(Described { diff_id, size, bytes })
 }
 

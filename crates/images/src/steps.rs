@@ -19,7 +19,6 @@ use crate::catalog::{Change, ImageRecord, LATER, LayerRecord, LayerRef, StepReco
 use crate::error::{Error, Result};
 use crate::lease::{Lease, Reach};
 use crate::oci::{Descriptor, ImageConfig, OCI_LAYER};
-use crate::pack::KnownFiles;
 use crate::plain;
 use crate::statement::Statements;
 use crate::store::{Store, lock, set_plain_mode};
@@ -43,8 +42,6 @@ impl Drop for Hold {
 pub struct Draft {
     store: Arc<Store>,
     folder: PathBuf,
-    /// Files that the step has brought, and that need not be read for the layer's digest.
-    pub known: KnownFiles,
 }
 
 impl Draft {
@@ -97,8 +94,7 @@ impl Store {
 
     /// New folders for a step to write into.
     pub fn draft(self: &Arc<Self>) -> Result<Draft> {
-        let draft =
-            Draft { store: Arc::clone(self), folder: self.tmp_folder()?, known: KnownFiles::default() };
+        let draft = Draft { store: Arc::clone(self), folder: self.tmp_folder()? };
         for path in [draft.upper(), draft.work()] {
             fs::create_dir(&path).map_err(Error::io("create folder", &path))?;
             set_plain_mode(&path)?;
@@ -117,7 +113,7 @@ impl Store {
     ) -> Result<StepRecord> {
         let _lease = Lease::new(self, Reach::Builds);
         self.trash.discard(&draft.work())?;
-        let plain::Described { diff_id, size, bytes } = plain::describe(&draft.upper(), &draft.known)?;
+        let plain::Described { diff_id, size, bytes } = plain::describe(&draft.upper())?;
         let layer = LayerRef { blob: Descriptor::new(OCI_LAYER, diff_id, size), diff_id };
         let layers: Vec<LayerRef> = below.iter().chain([&layer]).cloned().collect();
         let chain = chain_of(&layers).pop().unwrap_or(diff_id);

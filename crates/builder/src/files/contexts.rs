@@ -12,7 +12,6 @@
 //!     files/
 //!     key                the key, for people
 //!     index              what is in it; written last, so a folder without it is half
-//! spares.<number>/       the spares of a context's folders; the next process removes them
 //! ```
 //!
 //! Nothing of this is synced to the disk. So a context does not outlive a restart of the machine.
@@ -25,8 +24,7 @@ pub use incoming::{File, Incoming};
 
 use super::digest;
 use super::index::{self, Index};
-use super::spares::{Room, Spares};
-use super::tree::{Keeper, Tree};
+use super::tree::Tree;
 use crate::attest::Material;
 use crate::error::{Result, io};
 use crate::usage::{Kept, KeptKind, last_change, note_use};
@@ -105,49 +103,11 @@ struct Place {
     folder: PathBuf,
     trash: Arc<Trash>,
     is_kept: AtomicBool,
-    spares: Spares,
 }
 
 impl Place {
-    fn new(folder: PathBuf, trash: &Arc<Trash>, is_kept: bool) -> Place {
-        Place { folder, trash: Arc::clone(trash), is_kept: is_kept.into(), spares: Spares::default() }
-    }
-
     fn files(&self) -> PathBuf {
         self.folder.join("files")
-    }
-
-    /// Its files. `keeper` must hold the place.
-    fn context(&self, index: Option<Arc<Index>>, keeper: Keeper) -> Result<Arc<Context>> {
-        let tree = Tree::of_kept(&self.files(), index, self.spares.clone(), keeper)?;
-        // As long as this process lives, no other context gets this folder.
-        let tree = tree.identified(&self.folder.to_string_lossy());
-        Ok(Arc::new(Context { tree: Arc::new(tree), material: None }))
-    }
-}
-
-/// One build's use of a context. Its end is the time to make spares for the next build.
-#[derive(Debug)]
-struct Use {
-    contexts: Contexts,
-    place: Arc<Place>,
-    index: Arc<Index>,
-}
-
-impl Drop for Use {
-    fn drop(&mut self) {
-        let Use { contexts, place, index } = self;
-        if place.is_kept.load(Ordering::Relaxed) {
-            place
-                .spares
-                .renew(place.files(), index, || contexts.place("spares").map_err(std::io::Error::other));
-        }
-    }
-}
-
-impl Room for Arc<Place> {
-    fn folder(&self) -> &Path {
-        &self.folder
     }
 }
 
@@ -189,7 +149,7 @@ impl Contexts {
             // On a full disk, the next opening trusts nothing of this one.
             tracing::warn!(%error, file = %mark.display(), "contexts of builds are not kept");
         }
-        let place = |folder| Place::new(folder, &trash, true);
+        let place = |folder| Place { folder, trash: Arc::clone(&trash), is_kept: AtomicBool::new(true) };
         let kept = kept.into_iter().map(|(name, (_, folder))| (name, Arc::new(place(folder)))).collect();
         let (kept, number) = (Mutex::new(kept), AtomicU64::new(number));
         Ok(Contexts(Arc::new(Inner { folder, trash, kept, number })))
@@ -224,13 +184,13 @@ impl Contexts {
     fn place(&self, name: &str) -> Result<Arc<Place>> {
         let number = self.0.number.fetch_add(1, Ordering::Relaxed);
         let folder = self.0.folder.join(format!("{name}.{number}"));
-        let place = Place::new(folder, &self.0.trash, false);
+        let place = Place { folder, trash: Arc::clone(&self.0.trash), is_kept: AtomicBool::new(false) };
         fs::create_dir_all(place.files()).map_err(io("create folder", place.files()))?;
         Ok(Arc::new(place))
     }
 
     /// Makes this the context of a key.
-    fn keep(&self, key: &str, place: &Arc<Place>, index: Index) -> Result<Arc<Index>> {
+    fn keep(&self, key: &str, place: Arc<Place>, index: Index) -> Result<Arc<Context>> {
         let write = |name: &str, content: &[u8]| {
             let path = place.folder.join(name);
             fs::write(&path, content).map_err(io("write", &path))
@@ -238,17 +198,11 @@ impl Contexts {
         write("key", key.chars().take(SHOWN).collect::<String>().as_bytes())?;
         write("index", index.bytes())?;
         place.is_kept.store(true, Ordering::Relaxed);
-        let old = self.kept().insert(name_of(key), Arc::clone(place));
-        if let Some(old) = old.filter(|old| !Arc::ptr_eq(old, place)) {
+        let old = self.kept().insert(name_of(key), Arc::clone(&place));
+        if let Some(old) = old.filter(|old| !Arc::ptr_eq(old, &place)) {
             old.is_kept.store(false, Ordering::Relaxed);
         }
-        Ok(Arc::new(index))
-    }
-
-    /// Opens the context of a folder that has come before, and so will probably come again.
-    fn open_again(&self, place: Arc<Place>, index: Arc<Index>) -> Result<Arc<Context>> {
-        let used = Use { contexts: self.clone(), place: Arc::clone(&place), index: Arc::clone(&index) };
-        place.context(Some(index), Arc::new(used))
+        open_context(place, Some(Arc::new(index)))
     }
 
     /// Forgets the context of a key, if only the caller uses it. Then the caller may take it apart.
@@ -280,7 +234,7 @@ impl Contexts {
                 kind: KeptKind::Context,
                 // What follows a zero byte tells contexts of one name apart, and is not for people.
                 description: format!("context {}", key.split('\0').next().unwrap_or_default()),
-                size: index::size(&head)?.saturating_add(place.spares.size()),
+                size: index::size(&head)?,
                 created: used,
                 used,
                 uses: 0,
@@ -326,9 +280,8 @@ impl Outline {
 
     /// Everything is there. Blocks.
     pub fn done(self) -> Result<Arc<Context>> {
-        let index = digest::index(&open_context(Arc::clone(&self.place), None)?.tree)?;
-        let index = self.contexts.keep(&self.key, &self.place, index)?;
-        open_context(self.place, Some(index))
+        let index = digest::index(&Tree::of_kept(&self.files(), None, Arc::clone(&self.place) as _)?)?;
+        self.contexts.keep(&self.key, self.place, index)
     }
 }
 
@@ -349,5 +302,8 @@ fn name_of(key: &str) -> String {
 }
 
 fn open_context(place: Arc<Place>, index: Option<Arc<Index>>) -> Result<Arc<Context>> {
-    place.context(index, Arc::clone(&place) as _)
+    // As long as this process lives, no other context gets this folder.
+    let tree = Tree::of_kept(&place.files(), index, Arc::clone(&place) as _)?
+        .identified(&place.folder.to_string_lossy());
+    Ok(Arc::new(Context { tree: Arc::new(tree), material: None }))
 }

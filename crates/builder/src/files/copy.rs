@@ -21,7 +21,6 @@ use super::selection::{Match, Object, Scope, Sieve, matches};
 use super::tree::{End, Place, Tree, TreeError};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_dockerfile::{Copy, Item, Mode, Selection};
-use gantry_images::pack::KnownFiles;
 use gantry_images::unpack::UnpackError;
 use gantry_linux::root::FileTime;
 use std::ffi::{OsStr, OsString};
@@ -106,18 +105,16 @@ pub enum Input<'a> {
 const DOWNLOADED: u32 = 0o600;
 const WRITTEN: u32 = 0o644;
 
-/// Writes the files of a `COPY` or `ADD` into a layer. There is one input for each item. Gives the files whose content is known
-/// without a look, as long as the inputs exist.
+/// Writes the files of a `COPY` or `ADD` into a layer. There is one input for each item.
 ///
 /// Files of the source and of the layer may share their inodes, so nobody may write to them in place.
 ///
 /// # Errors
 /// After an error the layer is not complete. The caller throws it away.
-pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<KnownFiles> {
+pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<()> {
     let mut copier = Copier::new(copy, layer)?;
     for (index, item) in copy.items.iter().enumerate() {
         let input = inputs.get(index).copied().unwrap_or(Input::Nothing);
-        copier.writer.known = KnownFiles::default();
         match (item, input) {
             (Item::Files { selection, unpack, .. }, Input::Tree(tree)) => {
                 let sieve = Sieve::new(selection, &copy.exclude);
@@ -144,7 +141,7 @@ pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<Know
             _ => return Err(CopyError::NoInput(index)),
         }
     }
-    Ok(copier.writer.known)
+    Ok(())
 }
 
 /// Copies a file, or a folder with its mode and owner, into a plain folder that somebody will write to.
@@ -222,7 +219,7 @@ impl<'a> Copier<'a> {
 
     /// Copies something that a source matches.
     fn take(&mut self, found: Match, sieve: &Sieve<'_>, unpack: bool) -> Result<()> {
-        self.writer.next();
+        self.writer.links.next();
         match found.what {
             Object::Folder(folder) => {
                 let target = Target::at(self.image.find(self.target)?, &self.new)?;

@@ -166,7 +166,8 @@ fn of_records(index: &Index, mut numbers: Range<usize>, depth: usize) -> Result<
             }
             _ => None,
         };
-        add(list.get_or_insert_default(), record.name(), &record.digest, content.as_ref());
+        let name = record.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        add(list.get_or_insert_default(), OsStr::from_bytes(name), &record.digest, content.as_ref());
     }
     Ok(list.map(Hasher::finish))
 }

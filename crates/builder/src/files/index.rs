@@ -9,7 +9,6 @@ use gantry_model::build::Entry;
 use gantry_model::build::Kind as Sent;
 use gantry_model::digest::Digest;
 use std::cmp::Ordering;
-use std::ffi::OsStr;
 use std::io;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
@@ -44,13 +43,6 @@ pub(crate) struct Record<'a> {
     /// The digest that counts for caches.
     pub digest: Digest,
     pub path: &'a [u8],
-}
-
-impl<'a> Record<'a> {
-    /// The last part of its path.
-    pub fn name(&self) -> &'a OsStr {
-        OsStr::from_bytes(self.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default())
-    }
 }
 
 /// What has to be done to take something over into another context.
@@ -146,13 +138,8 @@ impl Index {
         }
     }
 
-    /// Bytes of all files.
-    pub fn size(&self) -> u64 {
-        whole(&self.bytes[MAGIC.len()..HEAD])
-    }
-
     fn add_size(&mut self, size: u64) {
-        let sum = self.size().saturating_add(size);
+        let sum = whole(&self.bytes[MAGIC.len()..HEAD]).saturating_add(size);
         self.bytes[MAGIC.len()..HEAD].copy_from_slice(&sum.to_le_bytes());
     }
 
@@ -180,8 +167,7 @@ impl Index {
         self.get(self.number_of(path)?)
     }
 
-    /// The number of the record with this path.
-    pub fn number_of(&self, path: &Path) -> Option<usize> {
+    fn number_of(&self, path: &Path) -> Option<usize> {
         let path = path.as_os_str().as_bytes();
         let (mut from, mut to) = (0, self.len());
         while from < to {

@@ -12,7 +12,6 @@ pub use folder::{Entry, Folder, carries};
 
 use super::index::Index;
 use super::seen::Trail;
-use super::spares::Spares;
 use gantry_dockerfile::ignore::Patterns;
 use gantry_model::digest::Digest;
 use rustix::fs::{FileType, Mode, OFlags};
@@ -80,8 +79,6 @@ struct Rules {
     ignored: Patterns,
     /// What is known of the files already.
     index: Option<Arc<Index>>,
-    /// Copies of its folders that a layer may take.
-    spares: Option<Spares>,
     /// The files stay as long as this does.
     keeper: Option<Keeper>,
     /// What was looked at, if the tree is watched.
@@ -89,11 +86,11 @@ struct Rules {
 }
 
 /// Whatever keeps the files of a tree.
-pub(crate) type Keeper = Arc<dyn std::fmt::Debug + Send + Sync>;
+type Keeper = Arc<dyn std::fmt::Debug + Send + Sync>;
 
 impl Rules {
     fn of(origin: Origin) -> Rules {
-        Rules { origin, ignored: Patterns::default(), index: None, spares: None, keeper: None, trail: None }
+        Rules { origin, ignored: Patterns::default(), index: None, keeper: None, trail: None }
     }
 }
 
@@ -145,13 +142,8 @@ impl Tree {
     }
 
     /// A plain folder that nobody changes any more, and what is known of its files.
-    pub(crate) fn of_kept(
-        path: &Path,
-        index: Option<Arc<Index>>,
-        spares: Spares,
-        keeper: Keeper,
-    ) -> Result<Tree> {
-        let rules = Rules { index, spares: Some(spares), keeper: Some(keeper), ..Rules::of(Origin::Kept) };
+    pub(crate) fn of_kept(path: &Path, index: Option<Arc<Index>>, keeper: Keeper) -> Result<Tree> {
+        let rules = Rules { index, keeper: Some(keeper), ..Rules::of(Origin::Kept) };
         Ok(Tree::new(vec![open(path)?], rules))
     }
 
@@ -179,7 +171,8 @@ impl Tree {
     /// The same files without some of them. What was left out before comes back.
     pub fn without(&self, ignored: Patterns) -> Tree {
         let Rules { origin, index, keeper, .. } = self.root.rules();
-        let rules = Rules { ignored, index: index.clone(), keeper: keeper.clone(), ..Rules::of(*origin) };
+        let rules =
+            Rules { origin: *origin, ignored, index: index.clone(), keeper: keeper.clone(), trail: None };
         Tree { root: self.root.with_rules(Arc::new(rules)), identity: None }
     }
 

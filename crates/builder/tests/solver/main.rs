@@ -7,4 +7,3 @@ mod fetch;
 #[path = "../harness/mod.rs"]
 mod harness;
 mod registry;
-mod spares;

@@ -192,16 +192,14 @@ impl Incoming {
             && let Some(old) = self.old.take_if(|old| old.index.len() == self.same)
         {
             note_use(&old.place.folder)?;
-            return self.contexts.open_again(old.place, old.index);
+            return open_context(old.place, Some(old.index));
         }
         self.fresh()?;
         let Some(fresh) = self.fresh.take() else { return Err(io("receive", &self.key)(gone())) };
         let place = Arc::clone(&fresh.place);
-        let is_first = fresh.old.is_none();
         let may_take =
             fresh.old.as_ref().is_some_and(|(old, _)| self.contexts.give_up(&self.key, &old.place));
-        let index = self.contexts.keep(&self.key, &place, fresh.end(may_take)?)?;
-        if is_first { open_context(place, Some(index)) } else { self.contexts.open_again(place, index) }
+        self.contexts.keep(&self.key, place, fresh.end(may_take)?)
     }
 
     /// The new folder, which begins with what came so far.
@@ -264,32 +262,23 @@ impl Fresh {
         Ok(())
     }
 
-    /// Gives the spares of unchanged folders to the new context.
-    fn take_spares(&self) {
-        let Some((old, _)) = &self.old else { return };
-        let kept = self.repeated.iter().filter_map(|(new, _)| self.index.get(*new));
-        let bytes = kept.fold(old.index.size(), |lost, record| lost.saturating_sub(record.size));
-        let lost = (old.index.len().saturating_sub(self.repeated.len()), bytes);
-        old.place.spares.pass_on(&self.place.spares, lost, |folder| {
-            let at = self.repeated.binary_search_by_key(&folder, |(_, before)| *before).ok()?;
-            unchanged(&self.repeated[at..], &self.index, &old.index).map(|_| self.repeated[at].0)
-        });
-    }
-
     /// Brings the unchanged files of the old context. With `may_take`, that loses the folders in which nothing has changed.
     fn take_over(&mut self, may_take: bool) -> Result<()> {
         let Some((old, files)) = &mut self.old else { return Ok(()) };
         let mut rest = self.repeated.as_slice();
-        while let [(new, _), later @ ..] = rest {
-            let from_here = std::mem::replace(&mut rest, later);
+        while let [(new, before), later @ ..] = rest {
+            rest = later;
             let Some(record) = self.index.get(*new) else { continue };
             let path = Path::new(OsStr::from_bytes(record.path));
             match record.kind {
                 Kind::Folder if may_take => {
-                    // Some file systems can't exchange folders.
-                    if let Some(count @ 1..) = unchanged(from_here, &self.index, &old.index)
-                        && self.files.exchange(files, path).is_ok()
-                    {
+                    let count = self.index.count_below(*new);
+                    // Numbers only rise. So if the last entry in the folder is at its place, then all are.
+                    let is_same = count > 0
+                        && old.index.count_below(*before) == count
+                        && later.get(count - 1) == Some(&(new + count, before + count));
+                    // Some file systems can't do that.
+                    if is_same && self.files.exchange(files, path).is_ok() {
                         rest = &later[count..];
                     }
                 }
@@ -391,7 +380,6 @@ impl Fresh {
 
     /// Makes what could not be made before.
     fn end(mut self, may_take: bool) -> Result<Index> {
-        self.take_spares();
         self.take_over(may_take)?;
         for (number, first) in std::mem::take(&mut self.links) {
             let path = self.path(number);
@@ -405,16 +393,6 @@ impl Fresh {
         }
         Ok(self.index)
     }
-}
-
-/// How many entries are in the folder with which `repeated` begins, if they are all that it had before.
-fn unchanged(repeated: &[(usize, usize)], index: &Index, old: &Index) -> Option<usize> {
-    let (new, before) = repeated.first()?;
-    let count = index.count_below(*new);
-    // Numbers only rise. So if the last entry in the folder is at its place, then all are.
-    let is_same =
-        old.count_below(*before) == count && repeated.get(count) == Some(&(new + count, before + count));
-    is_same.then_some(count)
 }
 
 /// The digest of an entry, as far as it is known when the entry comes. Files get theirs with their content.

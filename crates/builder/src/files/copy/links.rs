@@ -18,8 +18,6 @@ fn mark() -> &'static str {
     if gantry_linux::userns::is_hosts() { "trusted.gantry.links" } else { "user.overlay.gantry-links" }
 }
 
-/// Programs look at the count of links in these folders.
-const COUNTED: [&str; 2] = ["/etc", "/var/spool"];
 /// So many files of a step are copied before links are made.
 const FEW: usize = 256;
 /// A file of this size is worth a link always.
@@ -88,22 +86,11 @@ impl Links {
     /// Whether a file may become a link to its source.
     pub fn may_link(&self, from: &Folder, entry: &Entry, target: &Path) -> bool {
         !self.is_taken
-            && self.is_free(entry.inode)
+            && !self.copies.contains_key(&(self.device, entry.inode))
             && from.origin() != Origin::Foreign
             && !self.shared.get(from.layer_of(entry)).copied().unwrap_or(true)
-            && !COUNTED.iter().any(|folder| target.starts_with(folder))
-    }
-
-    /// Whether all files in a new folder would become links, as far as their inodes are free.
-    pub fn may_link_below(&self, target: &Path) -> bool {
-        let is_counted = |folder: &&str| target.starts_with(folder) || Path::new(folder).starts_with(target);
-        !self.is_taken && self.are_many() && !COUNTED.iter().any(is_counted)
-    }
-
-    /// Whether the layer has neither a copy of this inode of the source, nor a link from another match.
-    pub fn is_free(&self, inode: u64) -> bool {
-        !self.copies.contains_key(&(self.device, inode))
-            && self.linked.get(&inode).is_none_or(|turn| *turn == self.turn)
+            && !counts_links(target)
+            && self.linked.get(&entry.inode).is_none_or(|turn| *turn == self.turn)
     }
 
     /// Whether so many files were copied that links are worth it.
@@ -117,8 +104,8 @@ impl Links {
     }
 
     /// Takes note of a link.
-    pub fn was_linked(&mut self, inode: u64) -> rustix::io::Result<()> {
-        self.linked.insert(inode, self.turn);
+    pub fn was_linked(&mut self, entry: &Entry) -> rustix::io::Result<()> {
+        self.linked.insert(entry.inode, self.turn);
         if !self.is_marked
             && let Some(top) = self.layer.top()
         {
@@ -145,4 +132,9 @@ impl Links {
     pub fn layer(&self) -> &Folder {
         &self.layer
     }
+}
+
+/// Whether programs look at the count of links here.
+fn counts_links(folder: &Path) -> bool {
+    folder.starts_with("/etc") || folder.starts_with("/var/spool")
 }

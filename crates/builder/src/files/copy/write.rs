@@ -8,7 +8,6 @@ use crate::files::crew::{Crew, How};
 use crate::files::selection::{Scope, Sieve, Verdict};
 use crate::files::tree::{Entry, Folder, Origin, Tree, xattrs};
 use gantry_dockerfile::Mode;
-use gantry_images::pack::KnownFiles;
 use gantry_linux::root::FileTime;
 use rustix::fs::{AtFlags, FileType, Stat};
 use rustix::io::Errno;
@@ -25,8 +24,6 @@ const SMALL: usize = 64 * 1024;
 pub(super) struct Writer<'a> {
     access: Access<'a>,
     pub links: Links,
-    /// Files that came in spares with the last match. A later match may replace a file, and a new one may get its inode's number.
-    pub known: KnownFiles,
     buffer: Vec<u8>,
     crew: Crew,
     /// Times of folders that get files from the crew. There may be more of them than a process can have open.
@@ -35,15 +32,8 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub fn new(image: &Tree, owner: Option<Owner>, mode: Option<&'a Mode>) -> Result<Writer<'a>> {
-        let (known, crew, times) = Default::default();
-        let links = Links::new(image)?;
-        Ok(Writer { access: (owner, mode), links, known, buffer: vec![0; SMALL], crew, times })
-    }
-
-    /// Begins the next match.
-    pub fn next(&mut self) {
-        self.links.next();
-        self.known = KnownFiles::default();
+        let (crew, times) = Default::default();
+        Ok(Writer { access: (owner, mode), links: Links::new(image)?, buffer: vec![0; SMALL], crew, times })
     }
 
     /// Copies what is in a folder.
@@ -64,13 +54,10 @@ impl<'a> Writer<'a> {
                 },
                 Verdict::Take(scope) => {
                     let folder = from.enter(&entry)?;
-                    let is_there = sieve.is_open() && self.move_spare(&folder, target, &entry.name)?;
                     let new = Attributes { mode: 0o700, ..Attributes::default() };
                     let below = target.child(&entry.name, new)?;
                     below.made()?;
-                    if !is_there {
-                        self.fill(&folder, &below, sieve, &scope)?;
-                    }
+                    self.fill(&folder, &below, sieve, &scope)?;
                     self.describe_folder(&below, self.look_of(&folder)?)?;
                 }
                 Verdict::Enter(scope) => {
@@ -81,30 +68,6 @@ impl<'a> Writer<'a> {
             }
         }
         Ok(())
-    }
-
-    /// Brings a whole folder at once, if it has a spare and the layer becomes the same as with a link for each file.
-    fn move_spare(&mut self, folder: &Folder, target: &Target, name: &OsStr) -> Result<bool> {
-        let path = target.view().path_of(name);
-        let is_plain = folder.origin() == Origin::Kept && self.access == (None, None);
-        if !is_plain || !self.links.may_link_below(&path) {
-            return Ok(false);
-        }
-        // A new folder would inherit an access list.
-        let above = target.made()?;
-        if above.look(name)?.is_some() || !above.own_xattrs()?.is_empty() {
-            return Ok(false);
-        }
-        let Some(notes) = folder.move_spare(target.top()?, |inode| self.links.is_free(inode)) else {
-            return Ok(false);
-        };
-        let noted = notes.iter().try_for_each(|note| {
-            if let Some((face, content)) = note.whole {
-                self.known.add(note.inode, face, content);
-            }
-            self.links.was_linked(note.inode)
-        });
-        noted.map(|()| true).map_err(CopyError::refused("mark the layer of", path))
     }
 
     /// Gives a folder its attributes. Each file that the crew still has to bring would change its time.
@@ -226,7 +189,7 @@ impl<'a> Writer<'a> {
         };
         self.crew.bring(how, from.shared_holder(entry), (fresh, target.view().path()), name);
         if may_link {
-            let noted = self.links.was_linked(entry.inode);
+            let noted = self.links.was_linked(entry);
             noted.map_err(CopyError::refused("mark the layer of", target.view().path_of(name)))?;
         }
         Ok(true)
@@ -260,7 +223,7 @@ impl<'a> Writer<'a> {
         match target.try_put(name, |top| rustix::fs::linkat(holder, &entry.name, top, name, none))? {
             // Another file system, too many links already, or a file that nobody may change.
             Err(Errno::XDEV | Errno::MLINK | Errno::PERM) => return Ok(false),
-            other => other.and_then(|()| self.links.was_linked(entry.inode)),
+            other => other.and_then(|()| self.links.was_linked(entry)),
         }
         .map_err(CopyError::refused("link", target.view().path_of(name)))?;
         Ok(true)

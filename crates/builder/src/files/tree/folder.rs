@@ -2,7 +2,6 @@
 
 use super::{Origin, Result, Rules, TreeError};
 use crate::files::index::Index;
-use crate::files::spares::Notes;
 use gantry_dockerfile::ignore;
 use gantry_images::unpack::{is_overlay_whiteout, opaque_mark};
 use gantry_linux::root;
@@ -325,12 +324,6 @@ impl Folder {
     pub(crate) fn records(&self) -> Option<(&Index, Range<usize>)> {
         let index = self.0.rules.index.as_deref().filter(|_| self.0.rules.ignored.is_empty())?;
         Some((index, index.below(self.path().strip_prefix("/").ok()?)?))
-    }
-
-    /// Moves its spare into `to`, if it has one and each of the inodes may go there.
-    pub(crate) fn move_spare(&self, to: BorrowedFd<'_>, may_go: impl Fn(u64) -> bool) -> Option<Notes> {
-        let Rules { index, spares, .. } = self.rules();
-        spares.as_ref()?.take((index.as_ref()?, self.path().strip_prefix("/").ok()?), to, may_go)
     }
 
     fn record(&self, path: &Path) -> Option<Digest> {
