@@ -7,7 +7,6 @@ pub(crate) mod linger;
 pub(crate) mod memory;
 pub(crate) mod peer;
 pub(crate) mod prefixed;
-mod quiet;
 mod raw;
 mod service;
 
@@ -21,7 +20,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use linger::Lingering;
 use peer::{Client, Peer, Process};
 use prefixed::Prefixed;
-use quiet::Quieten;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -35,9 +33,6 @@ pub use service::handle;
 const HEAD_TIME: Duration = Duration::from_secs(300);
 /// How long a TLS client may take for its handshake.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
-
-/// How the connection begins on which a client sends the files of its builds.
-const SESSION: &[u8] = b"POST /session ";
 
 /// The most connections of one scoped socket, and of one address without a certificate. Such clients must not take all
 /// descriptors.
@@ -141,7 +136,7 @@ async fn from_cluster(mut stream: tokio::net::UnixStream, router: Router, stop: 
 /// Serves one connection.
 async fn connection<C>(stream: C, client: Client, cord: Cord, router: Router, stop: CancellationToken)
 where
-    C: AsyncRead + AsyncWrite + Peer + Quieten + Unpin + Send + 'static,
+    C: AsyncRead + AsyncWrite + Peer + Unpin + Send + 'static,
 {
     let mut stream = cord.tie(stream);
     let peeked = tokio::select! {
@@ -149,10 +144,6 @@ where
         peeked = tokio::time::timeout(HEAD_TIME, head::peek(&mut stream)) => peeked,
     };
     match peeked {
-        Ok(Ok(Peeked::Ordinary(bytes))) if bytes.starts_with(SESSION) => match stream.untie().quieten() {
-            Ok(quiet) => ordinary(Prefixed::new(bytes, cord.tie(quiet)), client, cord, router, stop).await,
-            Err(error) => tracing::warn!(%error, "take over the connection of a build's session"),
-        },
         Ok(Ok(Peeked::Ordinary(bytes))) => {
             ordinary(Prefixed::new(bytes, stream), client, cord, router, stop).await
         }

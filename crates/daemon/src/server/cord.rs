@@ -91,13 +91,6 @@ pub(crate) struct Tied<C> {
     inner: C,
 }
 
-impl<C> Tied<C> {
-    /// The connection without its cord.
-    pub fn untie(self) -> C {
-        self.inner
-    }
-}
-
 impl<C: Peer> Peer for Tied<C> {
     fn unread(&self) -> Option<usize> {
         self.inner.unread()
