@@ -1,7 +1,6 @@
 //! Processes in running containers (exec), and all input and output: attached clients, and reading logs.
 
 mod attach;
-mod early;
 mod exec;
 mod forwarding;
 mod logs;

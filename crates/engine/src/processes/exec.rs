@@ -2,7 +2,6 @@
 //! a restart.
 
 use super::Processes;
-use super::early::{self, Early};
 use crate::container::Container;
 use crate::context::{blocking, random_id};
 use crate::error::{Conflict, Error, Result, io, parameter};
@@ -37,7 +36,6 @@ pub(crate) struct Exec {
     id: String,
     container: ContainerId,
     spec: ExecSpec,
-    monitor: Arc<Early>,
     state: Mutex<State>,
     ended: watch::Sender<bool>,
 }
@@ -77,8 +75,7 @@ struct Kept {
 
 impl Exec {
     fn new(id: String, container: ContainerId, spec: ExecSpec) -> Self {
-        let (monitor, state) = Default::default();
-        Self { id, container, spec, monitor, state, ended: watch::Sender::new(false) }
+        Self { id, container, spec, state: Mutex::default(), ended: watch::Sender::new(false) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -126,7 +123,6 @@ impl Processes {
         let id = random_id()?;
         let words = spec.cmd.join(" ");
         let exec = Arc::new(Exec::new(id.clone(), container.id.clone(), spec));
-        exec.monitor.begin(&self.context, &id);
         self.lock().insert(id.clone(), exec);
         container.execs.lock().unwrap_or_else(PoisonError::into_inner).insert(id.clone());
         self.directory.event(&container, &format!("exec_create: {words}"), &[("execID", id.clone())]);
@@ -236,10 +232,8 @@ impl Processes {
         client: Option<Client>,
     ) -> Result<(ExecRun, UnixStream)> {
         let dir = self.context.exec_folder(&exec.id);
-        let mut spawned = match exec.monitor.take().await {
-            Some(spawned) => spawned,
-            None => early::spawn(&self.context, &exec.id, &dir)?,
-        };
+        std::fs::create_dir_all(&dir).map_err(io("create folder", &dir))?;
+        let mut spawned = monitor::spawn(&self.context.monitor_program, &exec.id, &dir)?;
         let kept = Kept { id: exec.id.clone(), container: exec.container.clone(), spec: exec.spec.clone() };
         write_json(&dir.join(SPEC_FILE), &kept)?;
         let process = self.describe(container, &exec.spec, size).await?;
