@@ -65,7 +65,8 @@ pub async fn answer(
     request: Request<Incoming>,
 ) -> Result<Response<ResponseBody>, Infallible> {
     let (begun, client) = (Instant::now(), origin.client);
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
+    headers::join_cookies(&mut head.headers);
     let mut line = worker.shared.log.line(client, &head).map(Box::new);
     let passage = Passage { worker, client, begun };
     let passed = passage.pass(&origin, head, body, &mut line).await;
@@ -382,8 +383,9 @@ fn copy(request: &Request<RequestBody>) -> Request<RequestBody> {
 }
 
 fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
-    let all = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let mut pairs = all.flat_map(|text| text.split(';')).filter_map(|pair| pair.trim().split_once('='));
+    // Other cookies in the field need not be ASCII.
+    let text = String::from_utf8_lossy(headers.get(COOKIE)?.as_bytes());
+    let mut pairs = text.split(';').filter_map(|pair| pair.trim().split_once('='));
     pairs.find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
 }
 

@@ -6,6 +6,9 @@ use crate::protocol::{Door, Place, RELAY_PORT, Update};
 use crate::worker::{Shared, Workers};
 use gantry_model::front::{FrontService, FrontTask};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
+use http_body_util::BodyExt;
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use rcgen::{CertificateParams, KeyPair};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -53,6 +56,20 @@ impl Router {
 
     fn get(&self, host: &str, path: &str) -> String {
         self.ask(&format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"))
+    }
+
+    /// Sends an HTTP/2 request to `web.example` with one `cookie` field for each cookie, as browsers do.
+    async fn get_http2(&self, cookies: &[&str]) -> http::Response<String> {
+        let stream = TokioIo::new(tokio::net::TcpStream::connect(self.plain).await.expect("it accepts"));
+        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP/2");
+        tokio::spawn(connection);
+        let request = http::Request::get("http://web.example/x?q=1");
+        let request = cookies.iter().fold(request, |request, cookie| request.header("cookie", *cookie));
+        let response = sender.send_request(request.body(String::new()).expect("a request"));
+        let response = tokio::time::timeout(Duration::from_secs(20), response).await.expect("no timeout");
+        let (head, body) = response.expect("a response").into_parts();
+        let body = body.collect().await.expect("a body").to_bytes();
+        http::Response::from_parts(head, String::from_utf8_lossy(&body).to_lowercase())
     }
 }
 
@@ -324,6 +341,46 @@ fn another_service_decides_who_may_come_in() {
         answer.starts_with("HTTP/1.1 302") && answer.to_lowercase().contains("location: /login"),
         "{answer}"
     );
+}
+
+#[tokio::test]
+async fn http2_cookies_are_joined_for_backends_rules_and_forward_auth() {
+    let router = Router::start();
+    let server = Server::start("127.0.0.11:0", "web");
+    let port = server.address.port();
+    let mut web = here("blog_web", port, &[ONE]);
+    web.labels = [("gantry.http.host".to_owned(), "web.example".to_owned())].into();
+    router.follow(vec![web.clone()]);
+    let seen = router.get_http2(&["a=1", "b=2; c=3", "d=é"]).await.into_body();
+    let cookies: Vec<&str> = seen.lines().filter(|line| line.starts_with("cookie:")).collect();
+    assert_eq!(cookies, ["cookie: a=1; b=2; c=3; d=é"]);
+
+    // The auth server accepts a request only if one of its `cookie` lines starts with `good`.
+    web.labels = [
+        ("routers.web.rule", "Host(`web.example`) && HeaderRegexp(`Cookie`, `; `)".to_owned()),
+        ("routers.web.middlewares", "login".to_owned()),
+        ("middlewares.login.forwardauth.address", format!("http://auth:{port}/verify")),
+    ]
+    .map(|(key, value)| (format!("traefik.http.{key}"), value))
+    .into();
+    router.follow(vec![web, here("blog_auth", port, &[ONE])]);
+    assert_eq!(router.get_http2(&["good", "a=1"]).await.status(), 200);
+    assert_eq!(router.get_http2(&["a=1", "good"]).await.status(), 302);
+}
+
+#[tokio::test]
+async fn a_sticky_cookie_is_found_next_to_non_ascii_cookies() {
+    let router = Router::start();
+    let server = Server::start("127.0.0.11:0", "web");
+    let mut web = here("web", server.address.port(), &[ONE]);
+    web.labels.insert("gantry.http.sticky".to_owned(), "seat".to_owned());
+    router.follow(vec![web]);
+    let first = router.get_http2(&[]).await;
+    let seat = first.headers()["set-cookie"].to_str().expect("text").split(';').next().expect("a cookie");
+    for cookies in [&["a=é", seat][..], &[&format!("a=é; {seat}")]] {
+        let response = router.get_http2(cookies).await;
+        assert_eq!((response.status().as_u16(), response.headers().get("set-cookie")), (200, None));
+    }
 }
 
 #[test]
