@@ -14,7 +14,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::namespace::{self, Namespaces};
+use crate::{
+    namespace::{self, Namespaces},
+    userns,
+};
 pub use overlay::{OverlayOptions, opaque_mark};
 pub use point::MountPoint;
 use rustix::mount::{
@@ -304,17 +307,7 @@ impl Detached {
     /// A bind mount of the root of another mount namespace, without the mounts below it. The kernel copies a mount only for
     /// those who are in its namespace, so a thread goes there.
     pub fn bind_root_of(namespace: BorrowedFd<'_>) -> Result<Detached, MountError> {
-        let failed = |source| MountError::Root { act: "enter a mount namespace", source };
-        let inside = || {
-            unshare_file_system()
-                .and_then(|()| namespace::join(namespace, Namespaces::MOUNT))
-                .map_err(failed)?;
-            Detached::bind(Path::new("/"), Depth::This)
-        };
-        std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().spawn_scoped(scope, inside).map_err(failed)?;
-            thread.join().unwrap_or_else(|_| Err(failed(io::Error::other("the thread inside panicked"))))
-        })
+        in_namespace(namespace, || Detached::bind(Path::new("/"), Depth::This))
     }
 
     /// Changes attributes.
@@ -338,6 +331,62 @@ impl Detached {
         move_mount(&self.fd, "", place, "", flags).map_err(|error| MountError::Attach(error.into()))?;
         Ok(self.fd)
     }
+}
+
+/// Replaces each tree with a copy that has the restrictions of a less privileged mount namespace
+/// (mount_namespaces(7)): `ro`, `nosuid`, `nodev` and `noexec` cannot be cleared, the access time flags cannot
+/// be changed, submounts cannot be unmounted, and shared mounts become slaves.
+///
+/// No system call sets these locks, and attaching a detached tree does not add them. The kernel adds them when
+/// it copies a mount namespace that another user namespace owns, so the trees pass through such a copy.
+pub fn lock(trees: &mut [&mut Detached]) -> Result<(), MountError> {
+    use rustix::fs::{CWD, FileType, Mode, fstat, mkdirat, mknodat};
+    if trees.is_empty() {
+        return Ok(());
+    }
+    let failed = |act| move |source| MountError::Root { act, source };
+    // Its mounts are slaves or private, so nothing that is attached there propagates to the host.
+    let foreign = userns::new_foreign_mounts().map_err(failed("create a temporary mount namespace"))?;
+    in_namespace(foreign.as_fd(), || {
+        let staging = Detached::new("tmpfs", None, &[], 0)?;
+        let stage = || {
+            let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
+            move_mount(&staging, "", CWD, "/", flags)?;
+            for (index, tree) in trees.iter().enumerate() {
+                let name = index.to_string();
+                if FileType::from_raw_mode(fstat(tree)?.st_mode).is_dir() {
+                    mkdirat(&staging, &name, Mode::empty())?;
+                } else {
+                    mknodat(&staging, &name, FileType::RegularFile, Mode::empty(), 0)?;
+                }
+                move_mount(tree, "", &staging, &name, flags)?;
+            }
+            // Unlike a descriptor, the working directory moves to the copy.
+            rustix::process::fchdir(&staging)
+        };
+        stage().map_err(|error| MountError::Attach(error.into()))?;
+        namespace::unshare(Namespaces::MOUNT).map_err(failed("copy the temporary mount namespace"))?;
+        for (index, tree) in trees.iter_mut().enumerate() {
+            **tree = Detached::bind(Path::new(&index.to_string()), Depth::Recursive)?;
+        }
+        Ok(())
+    })
+}
+
+/// Runs `work` on a new thread in a mount namespace, so that the caller stays in its own.
+fn in_namespace<T: Send>(
+    namespace: BorrowedFd<'_>,
+    work: impl FnOnce() -> Result<T, MountError> + Send,
+) -> Result<T, MountError> {
+    let failed = |source| MountError::Root { act: "enter a mount namespace", source };
+    let inside = || {
+        unshare_file_system().and_then(|()| namespace::join(namespace, Namespaces::MOUNT)).map_err(failed)?;
+        work()
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, inside).map_err(failed)?;
+        thread.join().unwrap_or_else(|_| Err(failed(io::Error::other("the thread inside panicked"))))
+    })
 }
 
 /// Gives this thread a root and a working folder of its own. They are at first the same as the shared ones.

@@ -120,6 +120,11 @@ pub fn new_network(owner: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     Errand::new(Some(owner.as_raw_fd()), Namespaces::NETWORK, c"/proc/self/ns/net").run(|_| Ok(()))
 }
 
+/// Creates a copy of the caller's mount namespace that is owned by a new user namespace.
+pub(crate) fn new_foreign_mounts() -> io::Result<OwnedFd> {
+    Errand::new(None, Namespaces::USER | Namespaces::MOUNT, c"/proc/self/ns/mnt").run(|_| Ok(()))
+}
+
 /// A namespace that a child makes and opens, because no thread may change its user namespace.
 struct Errand {
     join: Option<RawFd>,

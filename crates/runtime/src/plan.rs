@@ -209,8 +209,11 @@ impl Plan {
             return Err(config("linux.namespaces", "an overlay needs a mount namespace"));
         }
         let sysctls = sysctls::of(&linux, namespaces.separate)?;
-        let root = mounts::root_source(bundle, &spec, choices.overlay, &namespaces)?;
-        let mounts = mounts::plan(bundle, &spec, &namespaces)?;
+        let mut root = mounts::root_source(bundle, &spec, choices.overlay, &namespaces)?;
+        let mut mounts = mounts::plan(bundle, &spec, &namespaces)?;
+        if namespaces.has_user() {
+            mounts::lock(&mut root, &mut mounts)?;
+        }
         let filter = linux.seccomp.as_ref().map(filter::compile).transpose()?;
         let capabilities = CapabilitySets::from_oci(process.capabilities.as_ref());
         let priority = Priority::of(process, Some(&linux))?;

@@ -4,11 +4,17 @@ mod harness;
 
 use std::{
     fs,
-    os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink},
+    os::{
+        fd::AsRawFd,
+        unix::fs::{MetadataExt, PermissionsExt, chown, symlink},
+    },
     process::{Command, Output, Stdio},
 };
 
-use gantry_runtime::oci::{IdMapping, Mount, Namespace, NamespaceKind};
+use gantry_runtime::{
+    monitor::MonitorKind,
+    oci::{IdMapping, Mount, Namespace, NamespaceKind},
+};
 use harness::{Limited, RUNTIME, Sandbox, leftovers, text};
 
 fn mount(kind: &str, source: &str, destination: &str, options: &str) -> Mount {
@@ -163,10 +169,7 @@ fn mounts_spread_as_their_propagation_says() {
         let mut sandbox = Sandbox::script(
             "mount -t tmpfs inside /t/inside; touch /t/inside/from-inside; echo > /t/go; read line < /t/go; ls /t/host",
         );
-        sandbox.process().capabilities.as_mut().unwrap().effective.push("CAP_SYS_ADMIN".into());
-        sandbox.process().capabilities.as_mut().unwrap().permitted.push("CAP_SYS_ADMIN".into());
-        sandbox.process().capabilities.as_mut().unwrap().bounding.push("CAP_SYS_ADMIN".into());
-        sandbox.linux().seccomp = None;
+        allow_mounting(&mut sandbox);
         let source = sandbox.path("tree");
         sandbox.spec.mounts.push(mount("none", source.to_str().unwrap(), "/t", options));
         let out = within(&sandbox, host);
@@ -272,6 +275,124 @@ fn idmap_without_mappings_takes_those_of_the_container() {
     // On the disk it belongs to root. The container's root is 100000, and owns it anyway.
     assert_eq!(sandbox.stdout(), "0\n");
     assert_eq!(fs::metadata(sandbox.path("data/made")).unwrap().uid(), 0);
+}
+
+fn allow_mounting(sandbox: &mut Sandbox) {
+    let sets = sandbox.process().capabilities.as_mut().unwrap();
+    for set in [&mut sets.effective, &mut sets.permitted, &mut sets.bounding] {
+        set.push("CAP_SYS_ADMIN".into());
+    }
+    sandbox.linux().seccomp = None;
+}
+
+/// Defines `changes DIR`, which prints the changes that the kernel allows to a mount and its submount. It must
+/// always allow the last one, which only adds a restriction.
+const CHANGES: &str = "changes() { for dir in $1 $1/sub; do for flag in rw suid dev exec diratime nosymfollow; do \
+                       mount -o remount,bind,$flag $dir 2>/dev/null && echo $flag; done; done; \
+                       busybox umount $1/sub 2>/dev/null && echo umount; true; }; ";
+
+/// What `changes` prints for locked mounts.
+const LOCKED: &str = "nosymfollow\nnosymfollow\n";
+
+/// A script that mounts a tmpfs with a submount, both with every flag that can be locked.
+fn restricted_tree(path: &str) -> String {
+    format!(
+        "mkdir -p {path}; mount -t tmpfs top {path}; mkdir {path}/sub; mount -t tmpfs sub {path}/sub; \
+         for dir in {path} {path}/sub; do mount -o remount,bind,ro,nosuid,nodev,noexec,nodiratime $dir; done"
+    )
+}
+
+#[test]
+fn bind_mounts_are_locked_in_a_user_namespace() {
+    let host = format!("{}; $RUN", restricted_tree("../tree"));
+    for options in ["rbind", "rbind,rslave", "rbind,ridmap"] {
+        let mut sandbox = Sandbox::script(&format!("{CHANGES} changes /t"));
+        allow_mounting(&mut sandbox);
+        add_user_namespace(&mut sandbox);
+        sandbox.spec.mounts.push(mount("none", "../tree", "/t", options));
+        assert_eq!(within(&sandbox, &host), LOCKED, "{options}");
+    }
+    // Without a user namespace, nothing is locked.
+    let mut sandbox = Sandbox::script(&format!("{CHANGES} changes /t"));
+    allow_mounting(&mut sandbox);
+    sandbox.spec.mounts.push(mount("none", "../tree", "/t", "rbind"));
+    assert_eq!(
+        within(&sandbox, &host),
+        "rw\nsuid\ndev\nexec\ndiratime\nnosymfollow\n".repeat(2) + "umount\n"
+    );
+}
+
+#[test]
+fn bind_mounts_are_locked_in_a_joined_user_namespace() {
+    let mut sandbox = Sandbox::script(&format!("{CHANGES} changes /t"));
+    allow_mounting(&mut sandbox);
+    add_user_namespace(&mut sandbox);
+    let ids = vec![(0, 100_000, 65_536)];
+    let user = gantry_linux::userns::Shift { uids: ids.clone(), gids: ids }.namespace().unwrap();
+    let path = format!("/proc/{}/fd/{}", std::process::id(), user.as_raw_fd());
+    sandbox.linux().namespaces.last_mut().unwrap().path = Some(path.into());
+    sandbox.spec.mounts.push(mount("none", "../tree", "/t", "rbind"));
+    assert_eq!(within(&sandbox, &format!("{}; $RUN", restricted_tree("../tree"))), LOCKED);
+}
+
+#[test]
+fn the_root_file_system_is_locked_in_a_user_namespace() {
+    let mut sandbox =
+        Sandbox::script(&format!("{CHANGES} changes /t; mount -o remount,bind,rw / || echo refused"));
+    allow_mounting(&mut sandbox);
+    add_user_namespace(&mut sandbox);
+    let host = format!("mount --bind -o ro rootfs rootfs; {}; $RUN", restricted_tree("rootfs/t"));
+    fs::create_dir(sandbox.rootfs().join("t")).unwrap();
+    assert_eq!(within(&sandbox, &host), format!("{LOCKED}refused\n"));
+}
+
+#[test]
+fn an_id_mapped_overlay_root_is_locked_and_stays_writable() {
+    let mut sandbox = Sandbox::script("touch /made && ! mount -o remount,bind,nodiratime /");
+    allow_mounting(&mut sandbox);
+    add_user_namespace(&mut sandbox);
+    for name in ["", "dev", "proc", "sys", "tmp"] {
+        chown(sandbox.rootfs().join(name), Some(0), Some(0)).unwrap();
+    }
+    let mut config = sandbox.monitor_config();
+    config.kind = MonitorKind::Container { bundle: sandbox.bundle(), rootfs: Some(sandbox.overlay()) };
+    let mut monitor = sandbox.monitor("monitor", &config);
+    monitor.created();
+    monitor.started();
+    assert_eq!(monitor.exit_status().exit_code, 0, "{:?}", sandbox.log());
+    assert_eq!(fs::metadata(sandbox.path("upper/made")).unwrap().uid(), 0);
+}
+
+#[test]
+fn a_file_that_only_the_host_can_reach_is_bound_and_locked() {
+    let mut sandbox = Sandbox::script("cat /file; mount -o remount,bind,rw /file || echo refused");
+    allow_mounting(&mut sandbox);
+    add_user_namespace(&mut sandbox);
+    let host = "mkdir -p ../closed/data; chmod 700 ../closed; echo content > ../closed/data/file; \
+                mount --bind -o ro ../closed/data ../closed/data; $RUN";
+    sandbox.spec.mounts.push(mount("none", "../closed/data/file", "/file", "bind"));
+    assert_eq!(within(&sandbox, host), "content\nrefused\n");
+    // As with runc, the configuration cannot clear a locked flag either.
+    sandbox.spec.mounts.last_mut().unwrap().options.push("rw".into());
+    let error = text(&run_within(&sandbox, host).stderr);
+    assert!(error.contains("to /file") && error.contains("Operation not permitted"), "{error}");
+}
+
+#[test]
+fn mounts_propagate_into_a_user_namespace_but_not_out_of_it() {
+    let host = "mkdir ../tree; mount -t tmpfs top ../tree; mount --make-shared ../tree; mkdir ../tree/host ../tree/inside; mkfifo -m 666 ../tree/go; \
+                $RUN & read line < ../tree/go; mount -t tmpfs host ../tree/host; touch ../tree/host/from-host; echo > ../tree/go; wait; \
+                ls ../tree/inside";
+    for (options, seen) in [("rbind,rshared", "from-host\n"), ("rbind,rslave", "from-host\n"), ("rbind", "")]
+    {
+        let mut sandbox = Sandbox::script(
+            "mount -t tmpfs inside /t/inside && touch /t/inside/from-inside || echo failed; echo > /t/go; read line < /t/go; ls /t/host",
+        );
+        allow_mounting(&mut sandbox);
+        add_user_namespace(&mut sandbox);
+        sandbox.spec.mounts.push(mount("none", "../tree", "/t", options));
+        assert_eq!(within(&sandbox, host), seen, "{options}");
+    }
 }
 
 #[test]

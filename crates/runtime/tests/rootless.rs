@@ -309,3 +309,35 @@ fn a_runtime_under_an_engine_that_is_root_of_a_user_namespace_only() {
         "nothing is left"
     );
 }
+
+#[test]
+fn mounts_of_a_rootless_engine_are_locked_in_a_nested_user_namespace() {
+    let mut rootless =
+        Rootless::new("mount -o remount,bind,rw /tmp || echo refused; mount -o remount,bind,ro /tmp");
+    let sandbox = &mut rootless.sandbox;
+    let sets = sandbox.process().capabilities.as_mut().unwrap();
+    for set in [&mut sets.effective, &mut sets.permitted, &mut sets.bounding] {
+        set.push("CAP_SYS_ADMIN".into());
+    }
+    let linux = sandbox.linux();
+    linux.seccomp = None;
+    (linux.uid_mappings[0].host_id, linux.gid_mappings[0].host_id) = (0, 0);
+    sandbox.spec.mounts.push(Mount {
+        destination: "/tmp".into(),
+        source: Some("data".into()),
+        ..Mount::default()
+    });
+    sandbox.save();
+    let output = Command::new("/usr/bin/setpriv")
+        .args(["--reuid", "65534", "--regid", "65534", "--clear-groups", "--inh-caps=-all"])
+        .args(["unshare", "--user", "--map-root-user", "--mount", "sh", "-euc"])
+        .arg("mkdir data; mount -t tmpfs data data; mount -o remount,bind,ro data; ../runtime run $ID")
+        .env("ID", &sandbox.id)
+        .env("XDG_RUNTIME_DIR", sandbox.path("xdg"))
+        .env("USER", "nobody")
+        .current_dir(sandbox.bundle())
+        .stdin(Stdio::null())
+        .finished();
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    assert_eq!(text(&output.stdout), "refused\n");
+}

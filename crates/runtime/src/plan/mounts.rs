@@ -7,7 +7,7 @@ use std::{
 };
 
 use gantry_linux::{
-    mount::{Depth, Detached, MountError, OverlayOptions},
+    mount::{self, Depth, Detached, MountError, OverlayOptions},
     namespace::Namespaces,
     userns::Shift,
 };
@@ -145,6 +145,16 @@ pub fn rootfs_path(bundle: &Path, spec: &Spec) -> Result<PathBuf> {
 pub fn plan(bundle: &Path, spec: &Spec, namespaces: &NamespacePlan) -> Result<Vec<PlannedMount>> {
     let mut maps = idmap::Cache::default();
     spec.mounts.iter().map(|mount| plan_one(bundle, spec, mount, namespaces, &mut maps)).collect()
+}
+
+/// Locks the trees that the runtime has cloned for a container with a user namespace. Trees that the first
+/// process clones inherit the locks from its mount namespace.
+pub fn lock(root: &mut RootSource, mounts: &mut [PlannedMount]) -> Result<()> {
+    let mut trees: Vec<_> = mounts.iter_mut().filter_map(|mount| Some(&mut mount.tree.as_mut()?.0)).collect();
+    if let RootSource::Tree(tree) = root {
+        trees.push(tree);
+    }
+    mount::lock(&mut trees).act(|| "lock the mounts for the user namespace".to_owned())
 }
 
 fn plan_one(
