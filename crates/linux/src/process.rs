@@ -387,7 +387,7 @@ pub fn wait(pid: i32, waiting: Waiting) -> io::Result<Option<Ended>> {
 /// Start time of a process in clock ticks since boot. Together with the pid, it identifies a process
 /// uniquely.
 ///
-/// `None` if there is no such process, or only its zombie.
+/// `None` if there is no such process, or if all its threads have exited.
 pub fn start_time(pid: i32) -> Option<u64> {
     let stat = pseudo_file::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     parse_start_time(&stat)
@@ -395,12 +395,14 @@ pub fn start_time(pid: i32) -> Option<u64> {
 
 fn parse_start_time(stat: &str) -> Option<u64> {
     // The name may contain spaces and parentheses. So the fields are counted from the last parenthesis
-    // (proc(5): state is 3, starttime 22).
+    // (proc(5): state is 3, num_threads 20, starttime 22).
     let mut fields = stat.get(stat.rfind(')')? + 2..)?.split(' ');
-    if matches!(fields.next()?, "Z" | "X") {
+    let (state, threads) = (fields.next()?, fields.nth(16)?.parse::<u32>().ok()?);
+    // The state is that of the main thread, which may exit long before the others.
+    if matches!(state, "Z" | "X") && threads <= 1 {
         return None;
     }
-    fields.nth(18)?.parse().ok()
+    fields.nth(1)?.parse().ok()
 }
 
 /// Sets the name of the calling thread that ps shows.
@@ -517,6 +519,8 @@ mod tests {
         let stat = "42 (a) b) (c) S 1 42 42 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 987654 1 2";
         assert_eq!(parse_start_time(stat), Some(987_654));
         assert_eq!(parse_start_time("42 (a) Z 1 42 42 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 987654 1"), None);
+        let main_thread_exited = "42 (a) Z 1 42 42 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 2 0 987654 1";
+        assert_eq!(parse_start_time(main_thread_exited), Some(987_654));
         assert!(start_time(std::process::id().cast_signed()).is_some());
     }
 

@@ -29,7 +29,7 @@ impl Recorded {
 
     /// Whether it runs. A process that has ended and waits for its parent does not.
     pub(super) fn is_alive(&self) -> bool {
-        process::start_time(self.pid) == Some(self.started) && !is_zombie(self.pid)
+        process::start_time(self.pid) == Some(self.started)
     }
 
     /// Its network namespace.
@@ -55,12 +55,6 @@ impl Recorded {
         }
         Ok(())
     }
-}
-
-fn is_zombie(pid: i32) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // The state follows the name, which is in parentheses and may itself contain any character.
-    stat.rsplit_once(") ").is_none_or(|(_, rest)| rest.starts_with(['Z', 'X']))
 }
 
 /// `gantry playground hold` does nothing, so that its namespaces stay.
