@@ -291,6 +291,11 @@ impl Held {
         load_from(&self.folder(), &self.path, &self.id)
     }
 
+    /// Whether an earlier `start` came far enough that it may have sent its request.
+    pub fn start_was_attempted(&self) -> Result<bool> {
+        Ok(read_from(&self.folder(), &self.path, &self.id)?.started)
+    }
+
     /// As [`Store::save`].
     pub fn save(&self, record: &Record) -> Result<()> {
         save_in(&self.folder(), &self.path, record)
@@ -304,7 +309,7 @@ fn save_in(folder: &Path, shown: &Path, record: &Record) -> Result<()> {
     crate::small_file::write(&folder.join(NAME), &bytes).act(|| format!("write {}", path.display()))
 }
 
-fn load_from(folder: &Path, shown: &Path, id: &str) -> Result<Record> {
+fn read_from(folder: &Path, shown: &Path, id: &str) -> Result<Record> {
     let path = shown.join("state.json");
     let bytes = match fs::read(folder.join("state.json")) {
         Ok(bytes) => bytes,
@@ -313,8 +318,11 @@ fn load_from(folder: &Path, shown: &Path, id: &str) -> Result<Record> {
         }
         Err(error) => return Err(error).act(|| format!("read {}", path.display())),
     };
-    let mut record: Record =
-        serde_json::from_slice(&bytes).map_err(|source| Error::State { path, source })?;
+    serde_json::from_slice(&bytes).map_err(|source| Error::State { path, source })
+}
+
+fn load_from(folder: &Path, shown: &Path, id: &str) -> Result<Record> {
+    let mut record = read_from(folder, shown, id)?;
     // `start` first writes that it starts, and removes the socket afterwards. So if the socket exists, the
     // progress depends on whether the first process still listens.
     if record.started && folder.join(START_SOCKET).exists() && start_socket::connect(folder).is_ok() {

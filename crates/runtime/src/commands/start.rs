@@ -12,7 +12,7 @@ use crate::{
     notify::Notify,
     oci::{Spec, Status},
     start_socket,
-    state::{Owner, START_SOCKET},
+    state::{Owner, Record, START_SOCKET},
 };
 
 /// Runs the command.
@@ -20,16 +20,22 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let id = operand(parser, "ID")?;
     let held = global.store.hold(&id)?;
     let mut record = held.load()?;
-    let status = record.status(&record.group()?);
-    if status != Status::Created {
-        let status = format!("{status:?}").to_lowercase();
-        return Err(Error::WrongState { act: "start", id, status });
-    }
+    require_created(&record)?;
     if record.owner == Owner::Monitor {
         return Err(Error::WrongState { act: "start", id, status: "started by its monitor only".into() });
     }
     let folder = held.folder();
-    let channel = start_socket::connect(&folder).act(|| format!("reach the first process of {id}"))?;
+    // The request of a `start` that was killed may still be queued. The init process then serves that one and
+    // closes its socket, and the container's new status says more than the socket's error.
+    let was_attempted = held.start_was_attempted()?;
+    let explain = |error: Error| match error {
+        Error::Io { .. } if was_attempted => {
+            held.load().and_then(|now| require_created(&now)).err().unwrap_or(error)
+        }
+        _ => error,
+    };
+    let channel =
+        start_socket::connect(&folder).act(|| format!("reach the first process of {id}")).map_err(explain)?;
     let spec = Spec::load(&folder);
     let notify = Notify::listen(&folder)?;
     let pidfd = process::pidfd(record.pid);
@@ -37,8 +43,8 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     // killed, the socket shows how far it came.
     record.started = true;
     held.save(&record)?;
-    channel.tell(ToInit::Start).act(|| format!("start container {id}"))?;
-    launch::outcome(&channel, None)?;
+    channel.tell(ToInit::Start).act(|| format!("start container {id}")).map_err(explain)?;
+    launch::outcome(&channel, None).map_err(explain)?;
     // It is no longer needed. `delete` removes it too.
     let _ = fs::remove_file(folder.join(START_SOCKET));
     if let Ok(spec) = spec {
@@ -51,4 +57,15 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
         notify.await_ready(record.pid, pidfd)?;
     }
     Ok(0)
+}
+
+fn require_created(record: &Record) -> Result<()> {
+    match record.status(&record.group()?) {
+        Status::Created => Ok(()),
+        other => Err(Error::WrongState {
+            act: "start",
+            id: record.id.clone(),
+            status: format!("{other:?}").to_lowercase(),
+        }),
+    }
 }
