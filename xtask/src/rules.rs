@@ -13,30 +13,31 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-database", &[]),
     ("gantry-helper", &[]),
     ("gantry-panel", &[]),
+    ("gantry-task", &[]),
     ("gantry-rights", &["model"]),
     ("gantry-plugin", &["model", "linux"]),
     ("gantry-runtime", &["model", "linux"]),
     ("gantry-injector", &["model", "linux"]),
     ("gantry-network", &["model", "linux", "helper", "plugin"]),
     ("gantry-router", &["model", "helper"]),
-    ("gantry-images", &["model", "linux", "database"]),
+    ("gantry-images", &["model", "linux", "database", "task"]),
     ("gantry-s3", &["model"]),
     ("gantry-api", &["model"]),
     ("gantry-planner", &["model", "rights"]),
     ("gantry-dockerfile", &["model"]),
     ("gantry-compose", &["model"]),
-    ("gantry-buildkit", &["model"]),
+    ("gantry-buildkit", &["model", "task"]),
     ("gantry-logging", &["model", "linux", "runtime", "images", "plugin"]),
     (
         "gantry-engine",
-        &["model", "api", "linux", "database", "runtime", "network", "images", "plugin", "logging"],
+        &["model", "api", "linux", "database", "runtime", "network", "images", "plugin", "logging", "task"],
     ),
-    ("gantry-builder", &["model", "dockerfile", "linux", "images", "engine"]),
-    ("gantry-registry", &["model", "images", "s3"]),
-    ("gantry-cluster", &["model", "planner", "rights"]),
+    ("gantry-builder", &["model", "dockerfile", "linux", "images", "engine", "task"]),
+    ("gantry-registry", &["model", "images", "s3", "task"]),
+    ("gantry-cluster", &["model", "planner", "rights", "task"]),
     (
         "gantry-migration",
-        &["model", "api", "linux", "images", "network", "engine", "planner", "cluster", "compose"],
+        &["model", "api", "linux", "images", "network", "engine", "planner", "cluster", "compose", "task"],
     ),
     (
         "gantry-daemon",
@@ -63,10 +64,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "plugin",
             "injector",
             "rights",
+            "task",
         ],
     ),
     // cli needs linux for terminals, doctor and playground, and dockerfile for .dockerignore.
-    ("gantry-cli", &["model", "api", "linux", "dockerfile", "compose", "s3", "rights"]),
+    ("gantry-cli", &["model", "api", "linux", "dockerfile", "compose", "s3", "rights", "task"]),
     ("gantry", &["cli", "daemon", "network"]),
 ];
 
@@ -91,6 +93,10 @@ const OLD_FORMATS: &str = "crates/engine/src/record/format.rs";
 /// Commands that the product must not run. It uses system calls or libraries instead.
 const BANNED_COMMANDS: &[&str] =
     &["ip", "nft", "iptables", "mount", "umount", "tar", "brctl", "sysctl", "nsenter", "modprobe"];
+
+/// The crates that spawn many different tasks.
+const ERASED_TASKS: &[&str] =
+    &["builder", "buildkit", "cli", "cluster", "daemon", "engine", "images", "migration", "registry"];
 
 /// Runs the whole gate.
 pub fn check_all() -> Outcome {
@@ -186,6 +192,12 @@ fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
             seen.insert(
                 "Docker's API is read and written at the edge (crates/api, crates/daemon)".to_owned(),
             );
+        }
+        let spawns = ["tokio::spawn(", "tokio::task::spawn(", "tokio::task::spawn_blocking("]
+            .iter()
+            .any(|call| code.contains(call));
+        if product && spawns && ERASED_TASKS.contains(&krate) && !shown.contains("/tests") {
+            seen.insert("spawn tasks with gantry_task, which compiles to much less code".to_owned());
         }
         if product {
             for command in BANNED_COMMANDS.iter().filter(|c| code.contains(&format!("Command::new(\"{c}\")")))

@@ -160,7 +160,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     act: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::from(Cause::Cancelled(act)))?
+    gantry_task::spawn_blocking(work).await.map_err(|_| Error::from(Cause::Cancelled(act)))?
 }
 
 /// Tells of layers on their way as transfers of a build's step.

@@ -34,7 +34,7 @@ impl Relay {
         let open = File::open(folder).map_err(io("open", folder))?;
         let listener = UnixListener::bind(format!("/proc/self/fd/{}/{name}", open.as_raw_fd()));
         let listener = listener.map_err(io("make the socket", &path))?;
-        let serving = tokio::spawn(async move {
+        let serving = gantry_task::spawn(async move {
             let mut programs = JoinSet::new();
             while let Ok((program, _)) = listener.accept().await {
                 programs.spawn(serve(program));

@@ -71,7 +71,7 @@ pub(crate) async fn run(
     };
     let containers = work.builder.inner.engine.containers.clone();
     // If the build is given up now, the process still starts, and `Running` ends it.
-    let starting = tokio::spawn(async move {
+    let starting = gantry_task::spawn(async move {
         let process = containers.run_transient(request).await?;
         Ok(Running { process: Some(process), held: Some((draft, around)) })
     });

@@ -104,7 +104,7 @@ impl Prepared {
             // A stage waits for the tasks of others, not for their futures: polling a long chain of those would overflow the stack.
             let work =
                 work_on(Arc::clone(&self.work), Arc::clone(stage), earlier.clone(), Arc::clone(&saving));
-            let task = AbortOnDropHandle::new(tokio::spawn(work));
+            let task = AbortOnDropHandle::new(gantry_task::spawn(work));
             let ended =
                 task.map(|done| done.unwrap_or_else(|_| Err(Cause::Cancelled("running a stage").into())));
             earlier.insert(stage.stage, ended.boxed().shared());

@@ -361,7 +361,7 @@ async fn exchange_on(
         .await
         .map_err(|source| Error::Http { act: act.clone(), source })?;
     // The connection ends by itself when the response is read or the upgraded stream is dropped.
-    tokio::spawn(connection.with_upgrades());
+    gantry_task::spawn(connection.with_upgrades());
     let mut request = Request::builder()
         .method(call.method)
         .uri(target)

@@ -8,7 +8,6 @@ use futures_util::stream::poll_fn;
 use std::io::{self, BufWriter, Write};
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc::{Sender, channel};
-use tokio::task::JoinHandle;
 use tokio_util::io::StreamReader;
 
 /// Size of a piece.
@@ -17,7 +16,7 @@ const PIECE: usize = 128 << 10;
 const WAITING: usize = 8;
 
 /// The writer's end, seen from the reader.
-pub struct Writer(JoinHandle<Result<()>>);
+pub struct Writer(gantry_task::Blocking<Result<()>>);
 
 impl Writer {
     /// Waits for the writer, and tells why it failed. A reader that has gone is no failure of the writer.
@@ -32,7 +31,7 @@ where
     F: FnOnce(&mut dyn Write) -> Result<()> + Send + 'static,
 {
     let (pieces, mut received) = channel::<io::Result<Bytes>>(WAITING);
-    let writer = tokio::task::spawn_blocking(move || {
+    let writer = gantry_task::spawn_blocking(move || {
         let mut to = BufWriter::with_capacity(PIECE, Pieces(pieces.clone()));
         let written = write(&mut to).and_then(|()| to.flush().map_err(Error::io("write an archive")));
         if pieces.is_closed() {

@@ -38,7 +38,7 @@ pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<Ended> {
     let framed = hijacked.multiplexed.unwrap_or(!streams.tty);
     let (from, to) = tokio::io::split(hijacked.io);
     let keys = if streams.tty { streams.detach_keys.clone() } else { Vec::new() };
-    let mut input = streams.stdin.then(|| tokio::spawn(send_input(to, keys)));
+    let mut input = streams.stdin.then(|| gantry_task::spawn(send_input(to, keys)));
     let output = async {
         let sink = |on: bool, to: Box<dyn AsyncWrite + Unpin + Send>| {
             if on { to } else { Box::new(tokio::io::sink()) }
@@ -97,7 +97,7 @@ async fn send_input(mut to: impl AsyncWrite + Unpin, keys: Vec<u8>) -> io::Resul
 
 /// Tells the daemon the terminal's size, now and after each change, until the task is aborted.
 pub fn follow_size(client: std::sync::Arc<Client>, path: String) -> JoinHandle<()> {
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         let Ok(mut changes) = signal(SignalKind::window_change()) else { return };
         // The first call may come before the process has its terminal. Then the size at creation applies.
         loop {
@@ -137,7 +137,7 @@ pub fn proxy_signals(client: std::sync::Arc<Client>, container: String) -> JoinH
         .iter()
         .filter_map(|(n, name)| signal(SignalKind::from_raw(*n)).ok().map(|s| (s, *name)))
         .collect();
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         let mut tasks = tokio::task::JoinSet::new();
         let pleas = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
         for (mut watch, name) in watched {

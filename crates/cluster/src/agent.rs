@@ -119,7 +119,7 @@ impl Agent {
     /// Starts the agent with the data on disk, without waiting for a manager.
     pub async fn start(config: AgentConfig) -> Result<Self> {
         let (folder, vault) = (config.folder.clone(), config.vault.clone());
-        let saved = tokio::task::spawn_blocking(move || disk::load(&folder, &vault))
+        let saved = gantry_task::spawn_blocking(move || disk::load(&folder, &vault))
             .await
             .map_err(|e| Error::trouble("read the agent's file", &e))??;
         let shared = Shared {
@@ -143,11 +143,11 @@ impl Agent {
         };
         let agent = Self { shared: Arc::new(shared) };
         let tasks = &agent.shared.tasks;
-        tasks.spawn(worker::run(agent.clone()));
-        tasks.spawn(networks::run(agent.clone()));
-        tasks.spawn(disk::keep(agent.clone()));
-        tasks.spawn(logs::sweep(agent.clone()));
-        tasks.spawn(session::run(agent.clone()));
+        tasks.spawn(gantry_task::boxed(worker::run(agent.clone())));
+        tasks.spawn(gantry_task::boxed(networks::run(agent.clone())));
+        tasks.spawn(gantry_task::boxed(disk::keep(agent.clone())));
+        tasks.spawn(gantry_task::boxed(logs::sweep(agent.clone())));
+        tasks.spawn(gantry_task::boxed(session::run(agent.clone())));
         Ok(agent)
     }
 
@@ -260,7 +260,7 @@ impl Agent {
             }
         };
         let reply = tokio::time::timeout(ATTACH, ask()).await.map_err(|_| Error::no_leader())??;
-        serde_json::from_slice(&reply.into_inner().data)
+        crate::json::from_slice(&reply.into_inner().data)
             .map_err(|e| Error::trouble("read the leader's answer", &e))
     }
 }

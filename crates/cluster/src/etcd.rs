@@ -226,9 +226,11 @@ impl Etcd {
         let shared =
             Arc::new(Shared { id, tree, timing, view, applied, news: Notify::new(), stop: stop.clone() });
         let (proposals, waiting) = mpsc::unbounded_channel();
-        tasks.spawn(stop.clone().run_until_cancelled_owned(log::run(Arc::clone(&shared), waiting)));
-        tasks.spawn(stop.run_until_cancelled_owned(lease::run(Arc::clone(&shared))));
-        tasks.spawn(copy::run(Arc::clone(&shared), folder));
+        tasks.spawn(gantry_task::boxed(
+            stop.clone().run_until_cancelled_owned(log::run(Arc::clone(&shared), waiting)),
+        ));
+        tasks.spawn(gantry_task::boxed(stop.run_until_cancelled_owned(lease::run(Arc::clone(&shared)))));
+        tasks.spawn(gantry_task::boxed(copy::run(Arc::clone(&shared), folder)));
         tasks.close();
         Ok(Self { shared, proposals, tasks })
     }

@@ -129,10 +129,14 @@ impl Manager {
                 stop: CancellationToken::new(),
                 tasks: TaskTracker::new(),
             };
-            manager.tasks.spawn(manager.clone().serve(listener, config.credentials, config.executor));
-            manager.tasks.spawn(manager.stopped().run_until_cancelled_owned(writer));
-            manager.tasks.spawn(leader::run(manager.clone()));
-            manager.tasks.spawn(events::run(manager.clone(), manager.events.clone()));
+            manager.tasks.spawn(gantry_task::boxed(manager.clone().serve(
+                listener,
+                config.credentials,
+                config.executor,
+            )));
+            manager.tasks.spawn(gantry_task::boxed(manager.stopped().run_until_cancelled_owned(writer)));
+            manager.tasks.spawn(gantry_task::boxed(leader::run(manager.clone())));
+            manager.tasks.spawn(gantry_task::boxed(events::run(manager.clone(), manager.events.clone())));
             Ok(manager)
         })
     }
@@ -246,7 +250,7 @@ impl Manager {
             .map_err(|e| Attempt::Final(Error::trouble("forward the request", &e)))?;
         let limit = request.patience(self.timing.write_timeout);
         match tokio::time::timeout(limit, client.execute(proto::Payload { data })).await {
-            Ok(Ok(reply)) => serde_json::from_slice(&reply.into_inner().data)
+            Ok(Ok(reply)) => crate::json::from_slice(&reply.into_inner().data)
                 .map_err(|e| Attempt::Final(Error::trouble("read the leader's answer", &e))),
             Ok(Err(status)) => Err(Attempt::of(&status)),
             Err(_) => Err(Attempt::Final(Error::no_leader())),

@@ -51,7 +51,7 @@ pub(crate) fn of(state: &State, asked: &BTreeSet<String>) -> Needs {
     }
     let releases = state.configs().iter().filter(|config| config.spec.labels.contains_key(RELEASE_LABEL));
     let texts = releases.filter_map(|config| STANDARD.decode(&config.spec.data).ok());
-    for release in texts.filter_map(|text| serde_json::from_slice::<Release>(&text).ok()) {
+    for release in texts.filter_map(|text| crate::json::from_slice::<Release>(&text).ok()) {
         release.services.values().for_each(|spec| note(spec, "a release of"));
     }
     needs
@@ -87,7 +87,7 @@ pub(crate) async fn ask(calls: &LeaderCalls, names: &BTreeSet<String>) -> Result
     });
     let answer =
         tokio::time::timeout(PATIENCE, asked).await.map_err(|error| Error::trouble(act, &error))??;
-    serde_json::from_slice(&answer.into_inner().data).map_err(|error| Error::trouble(act, &error))
+    crate::json::from_slice(&answer.into_inner().data).map_err(|error| Error::trouble(act, &error))
 }
 
 #[cfg(test)]

@@ -231,7 +231,7 @@ impl Node {
                 tasks: TaskTracker::new(),
             };
             let node = Self { shared: Arc::new(shared) };
-            node.shared.tasks.spawn(supervisor::run(node.clone()));
+            node.shared.tasks.spawn(gantry_task::boxed(supervisor::run(node.clone())));
             Ok(node)
         })
     }
@@ -250,7 +250,7 @@ impl Node {
     pub async fn save(&self) -> Result<()> {
         let _writer = self.shared.disk.lock().await;
         let (layout, settings) = (self.shared.layout.clone(), self.settings());
-        tokio::task::spawn_blocking(move || layout.save(&settings))
+        gantry_task::spawn_blocking(move || layout.save(&settings))
             .await
             .map_err(|e| Error::trouble("write the node's settings", &e))?
     }
@@ -319,7 +319,7 @@ impl Node {
             manager.shutdown().await;
         }
         let layout = self.shared.layout.clone();
-        tokio::task::spawn_blocking(move || layout.wipe())
+        gantry_task::spawn_blocking(move || layout.wipe())
             .await
             .map_err(|e| Error::trouble("forget the swarm", &e))?
     }

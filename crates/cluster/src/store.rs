@@ -194,7 +194,7 @@ pub fn digest(state: &State) -> Result<String> {
 
 /// Runs work that blocks.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|e| Error::trouble("work on the swarm's state", &e))?
+    gantry_task::spawn_blocking(work).await.map_err(|e| Error::trouble("work on the swarm's state", &e))?
 }
 
 /// What keeps the log of a cluster, and decides which manager leads.

@@ -135,7 +135,7 @@ impl Node {
         let statements = self.builder.state(image, wanted).await?;
         let (images, image, names) = (Arc::clone(&self.images), Arc::clone(image), names.to_vec());
         let put = move || images.put_built(&image.config, &image.layers, &names, &statements);
-        let put = tokio::task::spawn_blocking(put).await;
+        let put = gantry_task::spawn_blocking(put).await;
         Ok(put.map_err(|_| gantry_builder::Error::from(Cause::Cancelled("recording the image")))??)
     }
 

@@ -63,7 +63,7 @@ pub enum CollectionError {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, CollectionError> {
-    Ok(tokio::task::spawn_blocking(work).await?)
+    Ok(gantry_task::spawn_blocking(work).await?)
 }
 
 /// The state of a daemon's collections.
@@ -151,7 +151,7 @@ pub async fn collect(daemon: Arc<Daemon>, demand: Demand) -> Result<Report, Coll
         let _turn = daemon.collector.turn.lock().await;
         run(&daemon, demand, &daemon.settings.collection, Sizes::OfAll).await
     };
-    tokio::spawn(whole).await?
+    gantry_task::spawn(whole).await?
 }
 
 /// One collection. The caller has the turn.
@@ -244,7 +244,7 @@ impl Room for ForPulls {
                 return daemon.collector.wake.notify_one();
             }
             // A pull that is given up does not leave the collection half done.
-            let _ = tokio::time::timeout(PATIENCE, tokio::spawn(make_room(daemon))).await;
+            let _ = tokio::time::timeout(PATIENCE, gantry_task::spawn(make_room(daemon))).await;
         })
     }
 }

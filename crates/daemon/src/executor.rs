@@ -126,7 +126,7 @@ impl OwnNetworks {
                     .map_err(|source| Failure::Network { name: network.spec.name.clone(), source }.into())
             })
         };
-        tokio::task::spawn_blocking(make).await?
+        gantry_task::spawn_blocking(make).await?
     }
 }
 
@@ -140,7 +140,7 @@ impl Executor for NodeExecutor {
     async fn describe(&self) -> NodeDescription {
         // A plug-in that hangs must not keep the node from its managers. They hear of a new one the next time.
         let plugins = self.engine.config().plugins.clone();
-        tokio::spawn(async move { plugins.discover().await });
+        gantry_task::spawn(async move { plugins.discover().await });
         self.description.node(&self.engine, self.engine.device_names())
     }
 
@@ -163,13 +163,13 @@ impl Executor for NodeExecutor {
             }
             applied
         };
-        Ok(tokio::task::spawn_blocking(follow).await??)
+        Ok(gantry_task::spawn_blocking(follow).await??)
     }
 
     async fn learn_networks(&self, wanted: &[Network]) {
         wanted.clone_into(&mut self.own_networks.write().unwrap_or_else(PoisonError::into_inner));
         let (networks, wanted) = (Arc::clone(&self.networks), wanted.to_vec());
-        let made = tokio::task::spawn_blocking(move || {
+        let made = gantry_task::spawn_blocking(move || {
             networks.retain_adopted(&wanted);
             // A plug-in that hangs must not hold up the agent, so its network is made for its first task.
             for network in wanted.iter().filter(|network| !gantry_network::needs_plugin(&network.spec)) {
@@ -205,7 +205,7 @@ impl Executor for NodeExecutor {
         known: Vec<String>,
     ) -> Result<ImageArchive, TaskError> {
         let (puller, id, name) = (Arc::clone(&self.puller), id.to_owned(), name.to_owned());
-        let archive = tokio::task::spawn_blocking(move || puller.export(&id, &name, &known)).await??;
+        let archive = gantry_task::spawn_blocking(move || puller.export(&id, &name, &known)).await??;
         Ok(ReceiverStream::new(archive).boxed())
     }
 
@@ -250,13 +250,13 @@ impl Executor for NodeExecutor {
 
     async fn logged_runs(&self) -> Vec<RunId> {
         let logs = self.run_logs.clone();
-        tokio::task::spawn_blocking(move || logs.runs()).await.unwrap_or_default()
+        gantry_task::spawn_blocking(move || logs.runs()).await.unwrap_or_default()
     }
 
     async fn forget_runs(&self, runs: Vec<RunId>) {
         let logs = self.run_logs.clone();
         if !runs.is_empty() {
-            drop(tokio::task::spawn_blocking(move || logs.forget(&runs.into_iter().collect())).await);
+            drop(gantry_task::spawn_blocking(move || logs.forget(&runs.into_iter().collect())).await);
         }
     }
 
@@ -275,7 +275,7 @@ impl Executor for NodeExecutor {
             return Vec::new();
         }
         let front = Arc::clone(&self.front);
-        let loads = tokio::task::spawn_blocking(move || front.loads(services)).await.unwrap_or_default();
+        let loads = gantry_task::spawn_blocking(move || front.loads(services)).await.unwrap_or_default();
         usage::add(&self.engine, loads).await
     }
 

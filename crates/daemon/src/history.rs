@@ -287,7 +287,7 @@ pub async fn record(daemon: Arc<Daemon>, stop: CancellationToken) {
         if readings == MEAN {
             readings = 0;
             let daemon = Arc::clone(&daemon);
-            drop(tokio::task::spawn_blocking(move || daemon.history.keep()).await);
+            drop(gantry_task::spawn_blocking(move || daemon.history.keep()).await);
         }
         let taken = begun.elapsed();
         pause = STEP.saturating_sub(taken).max(taken * SHARE);

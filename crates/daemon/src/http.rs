@@ -7,6 +7,7 @@ pub mod client;
 pub mod error;
 pub mod hijack;
 pub mod progress;
+pub mod routing;
 pub mod stream;
 pub mod websocket;
 

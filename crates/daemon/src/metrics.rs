@@ -14,11 +14,11 @@ pub mod plugins;
 mod swarm;
 
 use crate::daemon::{Daemon, Shared};
+use crate::http::routing::{Routes, get};
 use crate::http::{ApiError, Reply};
 use axum::Router;
 use axum::body::Body;
 use axum::response::Response;
-use axum::routing::get;
 use http::{HeaderValue, header};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, text};
@@ -107,12 +107,12 @@ impl Collector for Snapshot {
 
 /// The endpoint alone, for an address that everybody may reach.
 pub fn router(daemon: Arc<Daemon>) -> Router {
-    routes().with_state(daemon)
+    Router::from(routes()).with_state(daemon)
 }
 
 /// The endpoint.
-pub fn routes() -> Router<Arc<Daemon>> {
-    Router::new().route("/metrics", get(metrics))
+pub fn routes() -> Routes {
+    Routes::default().route("/metrics", get(metrics))
 }
 
 async fn metrics(daemon: Shared) -> Reply {

@@ -195,7 +195,7 @@ where
             continue;
         };
         let router = router.clone().layer(Extension(Source::Address(peer)));
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             serve(router, connection).await;
             drop((own, place));
         });
@@ -255,10 +255,10 @@ pub async fn listen(daemon: &Arc<Daemon>, stop: CancellationToken) -> Result<(),
     match (&settings.tls_cert, &settings.tls_key) {
         (Some(certificate), Some(key)) => {
             let listener = Tls::open(certificate, key)?.listen(listener).map_err(failed)?;
-            tokio::spawn(accept(listener, router(Arc::clone(daemon), Way::Address), stop));
+            gantry_task::spawn(accept(listener, router(Arc::clone(daemon), Way::Address), stop));
         }
         // The settings allow this on loopback addresses only.
-        _ => drop(tokio::spawn(accept(listener, router(Arc::clone(daemon), Way::Loopback), stop))),
+        _ => drop(gantry_task::spawn(accept(listener, router(Arc::clone(daemon), Way::Loopback), stop))),
     }
     tracing::info!(%address, "panel is ready");
     Ok(())

@@ -108,7 +108,7 @@ impl Puller {
         let archive = fetch(known).await?;
         let images = Arc::clone(&self.images);
         let reader = SyncIoBridge::new(StreamReader::new(archive));
-        tokio::task::spawn_blocking(move || images.load(reader, None)).await??;
+        gantry_task::spawn_blocking(move || images.load(reader, None)).await??;
         self.images.get(id).map(drop).map_err(|_| PullError::OtherImage)
     }
 

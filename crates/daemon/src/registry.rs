@@ -108,7 +108,7 @@ impl RunningRegistry {
             reach: gantry_registry::Reach { registries, credentials: told.remote_auth.clone() },
         };
         let folder = path.clone();
-        let registry = tokio::task::spawn_blocking(move || open(&folder, setup)).await;
+        let registry = gantry_task::spawn_blocking(move || open(&folder, setup)).await;
         let registry = registry.map_err(RegistryError::Interrupted)??;
         collection::note_storage(&path, told.storage.as_ref()).map_err(|source| RegistryError::System {
             act: "note the storage in the registry's folder",
@@ -121,7 +121,7 @@ impl RunningRegistry {
         })?;
         let tls = front.tls.is_some();
         let served = Arc::clone(&registry);
-        let task = tokio::spawn(async move {
+        let task = gantry_task::spawn(async move {
             if let Err(error) = served.serve(listener, front, ending).await {
                 tracing::error!(%address, %error, "the registry ended");
             }

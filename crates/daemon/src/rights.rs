@@ -124,13 +124,13 @@ pub async fn follow(daemon: Arc<Daemon>, router: Router, stop: CancellationToken
             tracing::warn!(%error, "note that this node has users");
         }
         daemon.rights.sockets.follow(policy.as_deref(), |listener, stop| {
-            tasks.spawn(crate::server::serve(
+            tasks.spawn(gantry_task::boxed(crate::server::serve(
                 Arc::clone(&daemon),
                 listener,
                 router.clone(),
                 stop,
                 tasks.clone(),
-            ));
+            )));
         });
         daemon.rights.streams.check(policy.as_deref(), daemon.cluster.now());
         let is_in_use = policy.as_ref().is_some_and(|policy| !policy.entries().is_empty());

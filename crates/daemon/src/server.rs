@@ -57,16 +57,22 @@ pub async fn serve(
                 let process = Process::of(&stream);
                 let client = scope.map_or(Client::Local(process), |name| Client::Scoped(name, process));
                 if let Some(cord) = Cord::for_client(&client, &places) {
-                    tasks.spawn(connection(stream, client, cord, router.clone(), stop.clone()));
+                    tasks.spawn(gantry_task::boxed(connection(
+                        stream,
+                        client,
+                        cord,
+                        router.clone(),
+                        stop.clone(),
+                    )));
                 }
             }
             Ok(Accepted::Cluster(stream)) => {
-                tasks.spawn(from_cluster(stream, router.clone(), stop.clone()));
+                tasks.spawn(gantry_task::boxed(from_cluster(stream, router.clone(), stop.clone())));
             }
             Ok(Accepted::Nobody) => return,
             Ok(Accepted::Tls(handshake, address)) => {
                 let (router, stop, places) = (router.clone(), stop.clone(), Arc::clone(&places));
-                tasks.spawn(async move {
+                tasks.spawn(gantry_task::boxed(async move {
                     match tokio::time::timeout(HANDSHAKE_TIME, *handshake).await {
                         Ok(Ok(stream)) => {
                             let client = Client::of_tls(&stream, address);
@@ -77,7 +83,7 @@ pub async fn serve(
                         Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
                         Err(_) => tracing::debug!("TLS handshake took too long"),
                     }
-                });
+                }));
             }
             Err(error) => {
                 // Usually there are no free descriptors. This gives other connections time to end.

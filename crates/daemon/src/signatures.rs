@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 /// Turns refusals into events and lines of the log, as long as somebody can send any.
 pub fn tell_refusals(engine: Engine) -> mpsc::Sender<Refusal> {
     let (sender, mut refusals) = mpsc::channel(16);
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         while let Some(Refusal { image, reason }) = refusals.recv().await {
             tracing::warn!(image, reason, "the signature policy has stopped a pull");
             engine

@@ -448,7 +448,7 @@ async fn blocking<T: Send + 'static>(
     act: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, StartError> {
-    tokio::task::spawn_blocking(work).await.map_err(|source| StartError::Interrupted { act, source })
+    gantry_task::spawn_blocking(work).await.map_err(|source| StartError::Interrupted { act, source })
 }
 
 async fn close(daemon: &Daemon) {
@@ -478,38 +478,49 @@ async fn serve_until_told(
     let mut hangup = signal(SignalKind::hangup()).map_err(|source| StartError::System { act, source })?;
     let stop = CancellationToken::new();
     let tasks = TaskTracker::new();
-    tasks.spawn(forward_events(Arc::clone(daemon), stop.clone()));
-    tasks.spawn(attachments::give_back_unused(Arc::clone(daemon), stop.clone()));
-    tasks.spawn(telemetry::send(Arc::clone(daemon), stop.clone()));
-    tasks.spawn(history::record(Arc::clone(daemon), stop.clone()));
-    tasks.spawn(history::measure_volumes(Arc::clone(daemon), stop.clone()));
-    tasks.spawn(crate::registry::forward_events(Arc::clone(daemon), stop.clone()));
-    tasks.spawn(job_trace::write(Arc::clone(daemon), stop.clone()));
-    tasks.spawn(metrics::plugins::serve(Arc::clone(daemon), stop.clone()));
-    tasks.spawn(alerts::watch(Arc::clone(daemon), stop.clone()));
-    tasks.spawn(faults::run(Arc::clone(daemon), stop.clone()));
-    tasks.spawn(front::acme::keep(Arc::clone(daemon), stop.clone()));
+    tasks.spawn(gantry_task::boxed(forward_events(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(attachments::give_back_unused(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(telemetry::send(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(history::record(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(history::measure_volumes(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(crate::registry::forward_events(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(job_trace::write(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(metrics::plugins::serve(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(alerts::watch(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(faults::run(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(front::acme::keep(Arc::clone(daemon), stop.clone())));
     let router = routes::router(Arc::clone(daemon));
-    tasks.spawn(server::memory::give_back(stop.clone()));
-    tasks.spawn(collection::watch(Arc::clone(daemon), stop.clone()));
-    tasks.spawn(crate::rights::follow(Arc::clone(daemon), router.clone(), stop.clone(), tasks.clone()));
+    tasks.spawn(gantry_task::boxed(server::memory::give_back(stop.clone())));
+    tasks.spawn(gantry_task::boxed(collection::watch(Arc::clone(daemon), stop.clone())));
+    tasks.spawn(gantry_task::boxed(crate::rights::follow(
+        Arc::clone(daemon),
+        router.clone(),
+        stop.clone(),
+        tasks.clone(),
+    )));
     for listener in listeners {
-        tasks.spawn(server::serve(Arc::clone(daemon), listener, router.clone(), stop.clone(), tasks.clone()));
+        tasks.spawn(gantry_task::boxed(server::serve(
+            Arc::clone(daemon),
+            listener,
+            router.clone(),
+            stop.clone(),
+            tasks.clone(),
+        )));
     }
     panel::listen(daemon, stop.clone()).await?;
     if let Some(listener) = figures {
         let served = axum::serve(listener, metrics::router(Arc::clone(daemon)));
         let served = served.with_graceful_shutdown(stop.clone().cancelled_owned());
-        tasks.spawn(async move {
+        tasks.spawn(gantry_task::boxed(async move {
             if let Err(error) = served.await {
                 tracing::warn!(%error, "serve the figures of this node");
             }
-        });
+        }));
     }
     let manager = Manager::of_this_process();
-    tasks.spawn(manager.clone().reassure(Arc::clone(daemon), stop.clone()));
+    tasks.spawn(gantry_task::boxed(manager.clone().reassure(Arc::clone(daemon), stop.clone())));
     if let Some(keepers) = keepers {
-        tasks.spawn(keepers.gather_regularly(stop.clone()));
+        tasks.spawn(gantry_task::boxed(keepers.gather_regularly(stop.clone())));
     }
     manager.tell("READY=1");
     loop {

@@ -97,7 +97,7 @@ async fn examine(daemon: Arc<Daemon>) -> io::Result<()> {
     }
     let read_all =
         move || drop((daemon.engine.containers.each().count(), daemon.images.list(), daemon.networks.list()));
-    Ok(tokio::task::spawn_blocking(read_all).await?)
+    Ok(gantry_task::spawn_blocking(read_all).await?)
 }
 
 #[cfg(test)]

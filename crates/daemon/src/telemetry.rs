@@ -116,8 +116,8 @@ pub async fn send(daemon: Arc<Daemon>, stop: CancellationToken) {
     let end = queue.end.lock().unwrap_or_else(PoisonError::into_inner).take();
     let Some(mut records) = end else { return };
     let following = [
-        tokio::spawn(containers::follow_all(Arc::clone(&daemon), queue, stop.clone())),
-        tokio::spawn(updates::follow_all(Arc::clone(&daemon), stop.clone())),
+        gantry_task::spawn(containers::follow_all(Arc::clone(&daemon), queue, stop.clone())),
+        gantry_task::spawn(updates::follow_all(Arc::clone(&daemon), stop.clone())),
     ];
     let mut batch = Vec::new();
     let mut is_heard = true;

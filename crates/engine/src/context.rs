@@ -44,7 +44,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Cancelled(what))?
+    gantry_task::spawn_blocking(work).await.map_err(|_| Error::Cancelled(what))?
 }
 
 /// Generates 64 random hex digits.

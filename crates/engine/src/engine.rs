@@ -75,7 +75,7 @@ impl Engine {
             processes.pack_logs();
             crate::cdi::watch::begin(Arc::clone(&context));
             let paying = context.config.plugins.debts().begin_paying();
-            tokio::spawn(context.closing.clone().run_until_cancelled_owned(paying));
+            gantry_task::spawn(context.closing.clone().run_until_cancelled_owned(paying));
             Ok(Engine { containers, processes, volumes, plugins, sandboxes, context })
         })
     }
@@ -85,7 +85,7 @@ impl Engine {
         self.context.closing.cancel();
         self.processes.forwarders.close().await;
         let context = Arc::clone(&self.context);
-        let _ = tokio::task::spawn_blocking(move || context.records.close()).await;
+        let _ = gantry_task::spawn_blocking(move || context.records.close()).await;
     }
 
     /// The configuration.

@@ -86,7 +86,7 @@ const LOG_FILE: &str = "monitor.log";
 
 /// A monitor is a child of the daemon. If it ends while the daemon runs, it must be reaped.
 fn reap(mut child: Child) {
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         let _ = child.wait().await;
     });
 }
@@ -253,11 +253,11 @@ impl Client {
         let (dir, output) = (dir.to_owned(), self.output);
         let over = CancellationToken::new();
         let reading = over.clone().drop_guard();
-        let pump = tokio::spawn(async move {
+        let pump = gantry_task::spawn(async move {
             let _reading = reading;
             pump_output(from, &output, &dir, recorded).await;
         });
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             if let Some(input) = self.input
                 && pump_input(&mut to, input).await
             {

@@ -227,7 +227,7 @@ impl ManagedPlugins {
     where
         F: Future<Output = Result<()>> + Send + 'static,
     {
-        let task = tokio::spawn(change(self.clone(), self.find(reference)?));
+        let task = gantry_task::spawn(change(self.clone(), self.find(reference)?));
         task.await.map_err(|_| Error::Cancelled("changing a plugin"))?
     }
 

@@ -36,6 +36,6 @@ impl Processes {
 
     /// Starts the task that compresses rotated logs.
     pub(crate) fn pack_logs(&self) {
-        tokio::spawn(logs::packing::regularly(Arc::clone(&self.context), Arc::clone(&self.directory)));
+        gantry_task::spawn(logs::packing::regularly(Arc::clone(&self.context), Arc::clone(&self.directory)));
     }
 }

@@ -431,7 +431,7 @@ impl Volumes {
                 }
             };
             // The engine does not wait for a plug-in while it opens.
-            if is_external { drop(tokio::spawn(removal)) } else { removal.await }
+            if is_external { drop(gantry_task::spawn(removal)) } else { removal.await }
         }
     }
 }
@@ -441,7 +441,7 @@ async fn to_its_end<T: Send + 'static>(
     act: &'static str,
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
-    tokio::spawn(work).await.map_err(|_| Error::Cancelled(act))?
+    gantry_task::spawn(work).await.map_err(|_| Error::Cancelled(act))?
 }
 
 async fn volume_size(volume: &VolumeView) -> Result<u64> {

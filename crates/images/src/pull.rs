@@ -449,7 +449,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Interrupted(what))?
+    gantry_task::spawn_blocking(work).await.map_err(|_| Error::Interrupted(what))?
 }
 
 /// Whether the registry may have what its mirror did not provide. A wrong platform would be the same there.

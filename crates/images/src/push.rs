@@ -121,7 +121,7 @@ impl Store {
     /// The record and the manifest of an image, all of whose layers have blobs now.
     pub(crate) async fn packed(self: &Arc<Self>, image: ImageId) -> Result<(ImageRecord, Vec<u8>)> {
         let store = Arc::clone(self);
-        let packing = tokio::task::spawn_blocking(move || store.pack_layers(image));
+        let packing = gantry_task::spawn_blocking(move || store.pack_layers(image));
         let record = packing.await.map_err(|_| Error::Interrupted("packing the image's layers"))??;
         let manifest = self.content.read(&record.manifest.digest, MAX_MANIFEST)?;
         Ok((record, manifest))

@@ -244,7 +244,7 @@ pub fn in_pieces(
     write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
 ) -> mpsc::Receiver<io::Result<Bytes>> {
     let (pieces, receiver) = mpsc::channel(16);
-    tokio::task::spawn_blocking(move || {
+    gantry_task::spawn_blocking(move || {
         let mut out = io::BufWriter::with_capacity(128 * 1024, PieceWriter(pieces.clone()));
         if let Err(error) = write(&mut out).and_then(|()| out.flush()) {
             // The beginning is already sent, so only a broken stream can report the failure.

@@ -43,5 +43,5 @@ where
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(Error::Interrupted)?
+    gantry_task::spawn_blocking(work).await.map_err(Error::Interrupted)?
 }

@@ -158,7 +158,7 @@ impl Migrations {
     pub fn resume(&self) {
         let Ok(turn) = self.take_turn() else { return };
         let (node, reports) = (Arc::clone(&self.node), Reports(None));
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             let _turn = turn;
             let resumed = async {
                 let Some(journal) = Journal::read(&node.folder)? else { return Ok(()) };
@@ -205,7 +205,7 @@ async fn whole(
         let _turn = turn;
         work.await
     };
-    tokio::spawn(work).await.map_err(Error::Interrupted)?
+    gantry_task::spawn(work).await.map_err(Error::Interrupted)?
 }
 
 fn refuse_obstacles(work: &Work, request: &Request) -> Result<()> {

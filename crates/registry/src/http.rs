@@ -182,7 +182,7 @@ async fn admitted(
         Method::POST | Method::PUT if registry.cache.is_some() => Err(Problem::ReadOnly("it is a cache")),
         // A change goes on if its client leaves, so that an upload keeps what has arrived.
         _ => {
-            let done = tokio::spawn(route(registry, resource, pass, request)).await;
+            let done = gantry_task::spawn(route(registry, resource, pass, request)).await;
             done.map_err(|error| Problem::Storage(Box::new(error)))?
         }
     }

@@ -234,7 +234,7 @@ impl Registry {
         work: impl FnOnce(&Registry) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
         let registry = Arc::clone(self);
-        let done = tokio::task::spawn_blocking(move || work(&registry)).await;
+        let done = gantry_task::spawn_blocking(move || work(&registry)).await;
         done.map_err(|error| Problem::Storage(Box::new(error)))?
     }
 

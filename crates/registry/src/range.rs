@@ -176,7 +176,7 @@ pub(crate) fn of_file(file: Arc<File>, range: Range<u64>) -> Pieces {
     let end = range.end;
     let read = move |start: u64| {
         let file = Arc::clone(&file);
-        let read = tokio::task::spawn_blocking(move || {
+        let read = gantry_task::spawn_blocking(move || {
             let mut piece = vec![0; PIECE.min(end - start) as usize];
             file.read_exact_at(&mut piece, start).map(|()| Bytes::from(piece))
         });

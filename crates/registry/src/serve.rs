@@ -87,7 +87,7 @@ async fn serve_until(
     while let Some((stream, peer)) = stop.run_until_cancelled(listener.accept()).await {
         let router = router.clone().layer(axum::Extension(peer.ip()));
         let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
-        tokio::spawn(open.watch(connection.into_owned()));
+        gantry_task::spawn(open.watch(connection.into_owned()));
     }
     drop(listener);
     open.shutdown().await;

@@ -90,7 +90,7 @@ impl Tls {
         let address = listener.local_addr()?;
         let (done, incoming) = mpsc::channel(16);
         let acceptor = TlsAcceptor::from(Arc::clone(&self.config));
-        let task = tokio::spawn(shake_hands(listener, acceptor, done)).abort_handle();
+        let task = gantry_task::spawn(shake_hands(listener, acceptor, done)).abort_handle();
         Ok(TlsListener { incoming, address, task })
     }
 }

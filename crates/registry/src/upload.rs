@@ -188,7 +188,7 @@ pub(crate) async fn receive(
     mut body: Body,
 ) -> Result<(Box<dyn Intake>, Result<()>)> {
     let (pieces, mut incoming) = mpsc::channel::<Bytes>(PIECES);
-    let writer = tokio::task::spawn_blocking(move || {
+    let writer = gantry_task::spawn_blocking(move || {
         digest.inspect(|digest| intake.foresee(digest));
         while let Some(piece) = incoming.blocking_recv() {
             match intake.append(&piece) {

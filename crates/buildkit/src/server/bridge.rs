@@ -169,7 +169,7 @@ impl<B: Backend> LlbBridge for Server<B> {
         let file = self.0.backend.open_file(&image, &request.path).await?;
         let number = |value: i64| u64::try_from(value).unwrap_or_default();
         let range = request.range.map_or((0, u64::MAX), |range| (number(range.offset), number(range.length)));
-        let read = tokio::task::spawn_blocking(move || read(&file, range)).await;
+        let read = gantry_task::spawn_blocking(move || read(&file, range)).await;
         let read = read.map_err(|error| Status::internal(error.to_string()))?;
         let data = read.map_err(|error| Failure::new(format!("read {}: {error}", request.path)))?;
         Ok(Response::new(ReadFileResponse { data }))

@@ -70,7 +70,7 @@ async fn attend<T: Send + 'static>(
     stopped: &CancellationToken,
     work: impl Future<Output = Result<T, Failure>> + Send + 'static,
 ) -> Result<T, Failure> {
-    let mut work = AbortOnDropHandle::new(tokio::spawn(work));
+    let mut work = AbortOnDropHandle::new(gantry_task::spawn(work));
     let grace = async {
         stopped.cancelled().await;
         tokio::time::sleep(GRACE).await;
@@ -164,7 +164,7 @@ impl<B: Backend> Shared<B> {
         };
         let watcher = running.build.progress().watch()?;
         self.backend.record(record.clone(), Vec::new());
-        Some((record, AbortOnDropHandle::new(tokio::spawn(watcher.summary()))))
+        Some((record, AbortOnDropHandle::new(gantry_task::spawn(watcher.summary()))))
     }
 
     /// Ends what may still go on of a build, before its client hears that it is over.

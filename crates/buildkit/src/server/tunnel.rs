@@ -22,7 +22,7 @@ pub(super) fn serve(
     let write = PollSender::new(sender).sink_map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe));
     let connection = tokio::io::join(read, SinkWriter::new(CopyToBytes::new(write)));
     let session =
-        AbortOnDropHandle::new(tokio::spawn(async move { sessions.serve(connection, offer).await }));
+        AbortOnDropHandle::new(gantry_task::spawn(async move { sessions.serve(connection, offer).await }));
     stream::unfold((receiver, session), |(mut receiver, session)| async {
         let data = receiver.recv().await?;
         Some((Ok(BytesMessage { data }), (receiver, session)))

@@ -50,7 +50,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     loop {
         let (browser, _) = listener.accept().await.map_err(|source| told("wait for the browser", source))?;
         let managers = Arc::clone(&managers);
-        tokio::spawn(async move { managers.carry(browser).await });
+        gantry_task::spawn(async move { managers.carry(browser).await });
     }
 }
 

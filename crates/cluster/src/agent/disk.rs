@@ -112,7 +112,7 @@ fn next_record(rest: &mut &[u8], vault: &Vault) -> Option<Record> {
     let (length, behind) = rest.split_first_chunk::<4>()?;
     let (sealed, behind) = behind.split_at_checked(u32::from_le_bytes(*length) as usize)?;
     *rest = behind;
-    serde_json::from_slice(&vault.unseal(RECORD, sealed.to_vec()).ok()?).ok()
+    crate::json::from_slice(&vault.unseal(RECORD, sealed.to_vec()).ok()?).ok()
 }
 
 /// Writes the newest assignment and reports. Returns when they are durable. Only one writer runs at a time,
@@ -123,7 +123,7 @@ pub async fn save(agent: &Agent) -> Result<()> {
     let Some(received) = shared.assignment.borrow().clone() else { return Ok(()) };
     let statuses = shared.reports.all();
     let (folder, vault) = (shared.config.folder.clone(), shared.config.vault.clone());
-    let written = tokio::task::spawn_blocking(move || disk.write(&folder, &vault, received, statuses));
+    let written = gantry_task::spawn_blocking(move || disk.write(&folder, &vault, received, statuses));
     written.await.map_err(|e| Error::trouble("write the agent's file", &e))?
 }
 

@@ -119,5 +119,5 @@ async fn past(agent: &Agent, runs: &[RunId]) -> Result<Vec<RunId>> {
         async move { DispatcherClient::new(channel).past_runs(Payload { data }).await }
     });
     let reply = tokio::time::timeout(SWEEP, asked).await.map_err(|_| Error::no_leader())??;
-    serde_json::from_slice(&reply.get_ref().data).map_err(|e| Error::trouble("read the leader's answer", &e))
+    crate::json::from_slice(&reply.get_ref().data).map_err(|e| Error::trouble("read the leader's answer", &e))
 }

@@ -62,7 +62,7 @@ impl Runner {
         goal: Goal,
     ) -> Self {
         let (sender, wish) = watch::channel(Wish { goal, index: 0 });
-        let handle = tokio::spawn(Driver { task, controller, reports, everywhere, lease, wish }.run());
+        let handle = gantry_task::spawn(Driver { task, controller, reports, everywhere, lease, wish }.run());
         Self { wish: sender, handle }
     }
 

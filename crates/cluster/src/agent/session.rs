@@ -177,11 +177,15 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
         agent.shared.settled.send_replace(message.settled);
     }
     if let Some(invitation) = message.invitation {
-        agent.shared.tasks.spawn(tunnel::open(agent.clone(), invitation));
+        agent.shared.tasks.spawn(gantry_task::boxed(tunnel::open(agent.clone(), invitation)));
     }
     if !message.logs.is_empty() {
-        match serde_json::from_slice::<LogOrder>(&message.logs) {
-            Ok(order) => drop(agent.shared.tasks.spawn(logs::publish(agent.clone(), channel.clone(), order))),
+        match crate::json::from_slice::<LogOrder>(&message.logs) {
+            Ok(order) => drop(agent.shared.tasks.spawn(gantry_task::boxed(logs::publish(
+                agent.clone(),
+                channel.clone(),
+                order,
+            )))),
             Err(error) => tracing::warn!(%error, "the leader's request for logs cannot be read"),
         }
     }
@@ -190,12 +194,12 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
 /// The assignment in a message, if there is one.
 fn assignment(agent: &Agent, message: &SessionMessage) -> serde_json::Result<Option<Assignment>> {
     if !message.assignment.is_empty() {
-        return serde_json::from_slice(&message.assignment).map(Some);
+        return crate::json::from_slice(&message.assignment).map(Some);
     }
     if message.changes.is_empty() {
         return Ok(None);
     }
-    let change: AssignmentChange = serde_json::from_slice(&message.changes)?;
+    let change: AssignmentChange = crate::json::from_slice(&message.changes)?;
     let mut assignment =
         agent.shared.assignment.borrow().as_ref().map(|old| old.assignment.clone()).unwrap_or_default();
     change.apply(&mut assignment);

@@ -130,7 +130,7 @@ impl Cluster {
     pub(super) fn keep_trying(&self, unlock: Option<UnlockKey>, error: Error) {
         tracing::error!(%error, "this node's part in the swarm does not start; trying again");
         self.set_slot(Slot::Failing(error.message));
-        tokio::spawn(self.clone().restart(unlock));
+        gantry_task::spawn(self.clone().restart(unlock));
     }
 
     /// Unlocks a locked node.

@@ -208,7 +208,7 @@ impl Log {
         while self.saving.try_join_next().is_some() {}
         let (view, timing) = (self.shared.view(), &self.shared.timing);
         let Some(note) = view.notes.get(&Note::Saved).filter(|_| self.saving.is_empty()) else { return };
-        let saved: Saved = serde_json::from_slice(&note.value).unwrap_or_default();
+        let saved: Saved = crate::json::from_slice(&note.value).unwrap_or_default();
         let is_long = view.replica.mark.index.saturating_sub(saved.index) > timing.snapshot_every;
         if (is_long || self.unsaved > timing.snapshot_bytes) && self.unsaved > saved.size {
             self.unsaved = 0;

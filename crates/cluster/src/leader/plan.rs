@@ -34,7 +34,7 @@ pub async fn run(term: Term) {
         changes.borrow_and_update();
         let (state, now) = (term.manager.store.read(), term.manager.store.now());
         // In a large cluster a plan takes milliseconds. Meanwhile the async thread must answer others.
-        let planned = tokio::task::spawn_blocking(move || {
+        let planned = gantry_task::spawn_blocking(move || {
             let begun = Instant::now();
             let plan = mind.0.plan(&state, now, &mut mind.1);
             (mind, plan, begun.elapsed())

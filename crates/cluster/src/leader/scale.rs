@@ -119,7 +119,7 @@ fn fetch(term: &Term, id: &ServiceId, service: &mut Watched, sender: &mpsc::Unbo
     service.asked = Some(Instant::now());
     let (executor, end) = (Arc::clone(&term.manager.executor), term.end.clone());
     let (id, sender) = (id.clone(), sender.clone());
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         let figure = tokio::time::timeout(FETCH, executor.figure(&address));
         let Some(figure) = end.run_until_cancelled(figure).await else { return };
         let figure =

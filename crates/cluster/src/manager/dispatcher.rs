@@ -357,7 +357,7 @@ impl Dispatcher for DispatcherService {
         tracing::debug!(node = %subject.node_id, "an agent opened a session");
         let (manager, takes_changes) = (self.manager.clone(), request.get_ref().takes_changes);
         let follower = Follower { manager, node: subject.node_id, session, takes_changes, sender, end, news };
-        self.manager.tasks.spawn(follower.run());
+        self.manager.tasks.spawn(gantry_task::boxed(follower.run()));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 

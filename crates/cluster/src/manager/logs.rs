@@ -176,7 +176,7 @@ impl Manager {
             .into_inner();
         let messages = stream.flat_map(|part| {
             let messages: Vec<Result<LogMessage>> = match part {
-                Ok(part) => match serde_json::from_slice::<Vec<LogMessage>>(&part.data) {
+                Ok(part) => match crate::json::from_slice::<Vec<LogMessage>>(&part.data) {
                     Ok(messages) => messages.into_iter().map(Ok).collect(),
                     Err(error) => vec![Err(Error::trouble("read log messages", &error))],
                 },
@@ -193,7 +193,7 @@ impl Manager {
         request: LogRequest,
     ) -> impl futures_util::Stream<Item = LogMessage> + Send + 'static {
         let (sender, messages) = mpsc::channel(BACKLOG);
-        tokio::spawn(ask_nodes(self.clone(), request, sender));
+        gantry_task::spawn(ask_nodes(self.clone(), request, sender));
         ReceiverStream::new(messages).flat_map(futures_util::stream::iter)
     }
 }
@@ -351,7 +351,7 @@ async fn ask_node(
     }
     // A node that never answers must not keep the reader waiting.
     let hub = std::sync::Arc::clone(&manager.hub);
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         tokio::time::sleep(Duration::from_secs(10)).await;
         hub.unsubscribe(&subscription);
     });

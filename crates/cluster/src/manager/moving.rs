@@ -62,7 +62,7 @@ impl Manager {
             manager.ask_all(&Step::Check(store.clone())).await.map_err(not_moved)?;
             if dry_run { Ok(()) } else { manager.carry_over(store).await }
         };
-        match self.tasks.spawn(self.stopped().run_until_cancelled_owned(work)).await {
+        match self.tasks.spawn(gantry_task::boxed(self.stopped().run_until_cancelled_owned(work))).await {
             Ok(Some(outcome)) => outcome,
             _ => Err(not_known()),
         }

@@ -76,7 +76,7 @@ impl Manager {
         let answer = tokio::time::timeout(PATIENCE, client.standing(Empty {})).await;
         let answer =
             answer.map_err(|_| Error::unavailable("no answer in time"))?.map_err(|s| error_of(&s).0)?;
-        serde_json::from_slice(&answer.get_ref().data).map_err(|e| Error::trouble("read the answer", &e))
+        crate::json::from_slice(&answer.get_ref().data).map_err(|e| Error::trouble("read the answer", &e))
     }
 
     /// How people know a manager: its host's name and its address.

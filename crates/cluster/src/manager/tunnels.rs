@@ -128,12 +128,12 @@ impl Tunnels for TunnelsService {
         let (near, far) = UnixStream::pair().map_err(|e| status(Error::trouble("make a socket", &e)))?;
         let (sender, messages) = mpsc::channel(BACKLOG);
         let stopped = self.manager.stopped();
-        self.manager.tasks.spawn(async move {
+        self.manager.tasks.spawn(gantry_task::boxed(async move {
             tokio::select! {
                 () = relay(far, sender, incoming) => {}
                 () = stopped.cancelled() => {}
             }
-        });
+        }));
         // If the client is gone, the socket ends, and with it the relay.
         drop(waiting.arrived.send(near));
         Ok(Response::new(ReceiverStream::new(messages).map(Ok).boxed()))

@@ -140,7 +140,7 @@ async fn lock(node: &Node) -> Result<()> {
     }
     let act = "lock the node's data key";
     let (vault, locked) = (node.vault().clone(), wanted.is_some());
-    tokio::task::spawn_blocking(move || vault.lock_by(wanted))
+    gantry_task::spawn_blocking(move || vault.lock_by(wanted))
         .await
         .map_err(|e| Error::trouble(act, &e))?
         .map_err(|e| Error::trouble(act, &e))?;
@@ -161,7 +161,7 @@ async fn lock(node: &Node) -> Result<()> {
 
 async fn save_identity(node: &Node, identity: NodeIdentity, act: &str) -> Result<()> {
     let (folder, vault) = (node.shared.layout.certificates(), node.vault().clone());
-    tokio::task::spawn_blocking(move || identity.save(&folder, &vault))
+    gantry_task::spawn_blocking(move || identity.save(&folder, &vault))
         .await
         .map_err(|e| Error::trouble(act, &e))?
         .map_err(|e| Error::trouble(act, &e))

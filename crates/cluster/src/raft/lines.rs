@@ -42,8 +42,8 @@ pub fn read<D: DeserializeOwned, P: DeserializeOwned + Send>(
     let mut lines = text.split(b'\n');
     let mut next = || lines.next().unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()));
     let first = next()?;
-    let Some(mut list) = opening(&first) else { return Ok(serde_json::from_slice(&first)?) };
-    let mut document = serde_json::from_slice(&[&first, b"]}}".as_slice()].concat())?;
+    let Some(mut list) = opening(&first) else { return Ok(crate::json::from_slice(&first)?) };
+    let mut document = crate::json::from_slice(&[&first, b"]}}".as_slice()].concat())?;
     let threads = thread::available_parallelism().map_or(1, usize::from).min(THREADS);
     thread::scope(|scope| {
         let mut busy = VecDeque::new();
@@ -79,8 +79,7 @@ fn opening(line: &[u8]) -> Option<Vec<u8>> {
 fn parse<P: DeserializeOwned>(text: &[u8]) -> io::Result<P> {
     // glibc grows the heap of a thread by what is asked for, so by one system call for each page. This asks for much at once.
     drop(std::hint::black_box(Vec::<u8>::with_capacity(ROOM)));
-    // Text that is checked as a whole is not checked string by string.
-    Ok(serde_json::from_str(std::str::from_utf8(text).map_err(io::Error::other)?)?)
+    Ok(crate::json::from_slice(text)?)
 }
 
 fn join<P>(thread: ScopedJoinHandle<'_, io::Result<P>>) -> io::Result<P> {

@@ -104,7 +104,7 @@ fn json<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
 }
 
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    serde_json::from_slice(bytes).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
+    crate::json::from_slice(bytes).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
 }
 
 fn sealed(vault: &Vault, entry: &Entry) -> io::Result<Vec<u8>> {

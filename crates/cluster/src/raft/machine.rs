@@ -210,7 +210,7 @@ fn decode_meta(bytes: &[u8]) -> io::Result<SnapshotMeta> {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    gantry_task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 /// Builds a snapshot of the state at one moment.

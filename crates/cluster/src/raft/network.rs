@@ -148,7 +148,7 @@ fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, RPCError<Types>> {
 }
 
 fn decode<T: DeserializeOwned>(payload: &Payload) -> Result<T, RPCError<Types>> {
-    serde_json::from_slice(&payload.data).map_err(|e| RPCError::Network(NetworkError::new(&e)))
+    crate::json::from_slice(&payload.data).map_err(|e| RPCError::Network(NetworkError::new(&e)))
 }
 
 /// openraft waits before it calls a node again that did not answer.

@@ -82,7 +82,7 @@ impl Novice {
             }
         }
         let this = std::sync::Arc::clone(&self);
-        let forgotten = tokio::task::spawn_blocking(move || remove(&this.file)).await;
+        let forgotten = gantry_task::spawn_blocking(move || remove(&this.file)).await;
         if let Ok(Err(error)) = forgotten {
             // The next start finds the file again. By then the log has the answer.
             tracing::warn!(%error, "the note of a new manager stays");

@@ -65,10 +65,10 @@ impl Embedded {
         let raft = Raft::new(id.clone(), Arc::new(config), network, log, machine.clone())
             .await
             .map_err(|e| Error::trouble("start Raft", &e))?;
-        tokio::spawn(keep_small(raft.clone(), machine.clone(), size, timing.snapshot_bytes));
+        gantry_task::spawn(keep_small(raft.clone(), machine.clone(), size, timing.snapshot_bytes));
         let novice = Arc::new(novice);
         if novice.is_waiting() {
-            tokio::spawn(Arc::clone(&novice).until_member(raft.clone(), id.clone()));
+            gantry_task::spawn(Arc::clone(&novice).until_member(raft.clone(), id.clone()));
         }
         Ok(Self { raft, machine, entries, timing, id, novice, heard: Mutex::new(Instant::now()) })
     }

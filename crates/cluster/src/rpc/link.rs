@@ -37,7 +37,7 @@ impl Link {
         let connection = watch::Sender::new(Err(format!("not yet connected to {addr}")));
         let end = CancellationToken::new();
         let keeper = Keeper { connection: connection.clone(), dialer, addr, callee };
-        tokio::spawn(end.clone().run_until_cancelled_owned(keeper.run()));
+        gantry_task::spawn(end.clone().run_until_cancelled_owned(keeper.run()));
         Arc::new(Self { connection, alive: Mutex::new(Instant::now()), _end: end.drop_guard() })
     }
 

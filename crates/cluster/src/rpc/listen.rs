@@ -53,7 +53,7 @@ pub fn accept(
     stop: CancellationToken,
 ) -> ReceiverStream<io::Result<Connection>> {
     let (ready, connections) = mpsc::channel(BACKLOG);
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
@@ -61,7 +61,7 @@ pub fn accept(
             };
             match accepted {
                 Ok((stream, addr)) => {
-                    tokio::spawn(greet(stream, addr, credentials.clone(), ready.clone(), stop.clone()));
+                    gantry_task::spawn(greet(stream, addr, credentials.clone(), ready.clone(), stop.clone()));
                 }
                 Err(error) => {
                     // Probably there are no free descriptors. Others get some time to close theirs.

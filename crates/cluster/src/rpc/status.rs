@@ -47,7 +47,7 @@ pub fn refusal(error: Error, leader: Option<RemoteManager>) -> Status {
 
 /// The error in a status, and the leader that it names. A failure of the transport becomes `Unavailable`.
 pub fn error_of(status: &Status) -> (Error, Option<RemoteManager>) {
-    if let Ok(wire) = serde_json::from_slice::<Wire>(status.details()) {
+    if let Ok(wire) = crate::json::from_slice::<Wire>(status.details()) {
         return (wire.error, wire.leader);
     }
     let error = match status.code() {
@@ -122,7 +122,7 @@ pub fn manager<T>(request: &Request<T>) -> Result<Subject, Status> {
 
 /// Parses JSON from another node.
 pub fn parse<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, Status> {
-    serde_json::from_slice(bytes).map_err(|e| status(Error::invalid(format!("read {what}: {e}"))))
+    crate::json::from_slice(bytes).map_err(|e| status(Error::invalid(format!("read {what}: {e}"))))
 }
 
 /// Writes JSON for another node.

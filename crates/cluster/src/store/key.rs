@@ -81,7 +81,7 @@ impl StoreKey {
         let packed = decrypt(&self.for_value(name), &[FORMAT], sealed)
             .ok_or_else(|| damaged("it is damaged, or was sealed with another store key"))?;
         let text = zstd::decode_all(packed.as_slice()).map_err(|e| damaged(&e.to_string()))?;
-        serde_json::from_slice(&text).map_err(|e| damaged(&e.to_string()))
+        crate::json::from_slice(&text).map_err(|e| damaged(&e.to_string()))
     }
 
     fn for_value(&self, name: &str) -> [u8; 32] {

@@ -30,7 +30,7 @@ pub fn tell(daemon: &Daemon, begun: Vec<Alert>, ended: Vec<Alert>, now: Timestam
         }
         let message = Bytes::from(message(&alerts, status, &daemon.name, now).to_string());
         for hook in hooks {
-            tokio::spawn(send(hook.clone(), message.clone(), Arc::clone(daemon.puller.registries())));
+            gantry_task::spawn(send(hook.clone(), message.clone(), Arc::clone(daemon.puller.registries())));
         }
     }
 }

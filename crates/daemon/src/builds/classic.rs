@@ -111,7 +111,7 @@ async fn run(
     let context = match origin {
         Origin::Archive(archive) => {
             let (builder, reader) = (node.builder.clone(), body::blocking(archive));
-            let unpacked = tokio::task::spawn_blocking(move || unpack(&builder, reader)).await;
+            let unpacked = gantry_task::spawn_blocking(move || unpack(&builder, reader)).await;
             unpacked.map_err(|_| ApiError::internal("unpacking the context was interrupted"))?
         }
         Origin::Remote(url) => {

@@ -158,7 +158,7 @@ impl Client {
     async fn unpack(&self, id: &str) -> Result<Arc<Context>> {
         let archive = self.build.upload(id).await.map_err(|error| of_session(&error))?;
         let (builder, reader) = (self.node.builder.clone(), body::blocking(archive));
-        let unpacked = tokio::task::spawn_blocking(move || super::classic::unpack(&builder, reader)).await;
+        let unpacked = gantry_task::spawn_blocking(move || super::classic::unpack(&builder, reader)).await;
         unpacked.map_err(|_| gantry_builder::Error::from(Cause::Cancelled("unpacking the context")))?
     }
 
@@ -180,7 +180,7 @@ impl Client {
                 return Ok(context);
             }
         };
-        let received = tokio::task::spawn_blocking(receiving).await;
+        let received = gantry_task::spawn_blocking(receiving).await;
         received.map_err(|_| gantry_builder::Error::from(Cause::Cancelled("receiving a directory")))?
     }
 

@@ -122,7 +122,7 @@ impl Export<'_> {
             let mut listing = Listing::open(&builder, &images)?;
             runtime.block_on(session.send_directory(number, &mut listing)).map_err(|error| of_session(&error))
         };
-        let sent = tokio::task::spawn_blocking(sending).await;
+        let sent = gantry_task::spawn_blocking(sending).await;
         sent.map_err(|_| gantry_builder::Error::from(Cause::Cancelled("sending a directory")))?
     }
 

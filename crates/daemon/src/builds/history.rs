@@ -80,7 +80,7 @@ impl History {
         drop(builds);
         if !changed.is_empty() {
             let this = self.clone();
-            tokio::task::spawn_blocking(move || {
+            gantry_task::spawn_blocking(move || {
                 for error in changed.iter().filter_map(|id| this.save(id).err()) {
                     tracing::warn!(%error, "the history of builds is not up to date on the disk");
                 }
@@ -134,7 +134,7 @@ impl History {
             }
         }
         let (this, own) = (self.clone(), id.to_owned());
-        let saved = tokio::task::spawn_blocking(move || this.save(&own)).await;
+        let saved = gantry_task::spawn_blocking(move || this.save(&own)).await;
         let saved = saved.unwrap_or_else(|error| Err(error.into()));
         saved.map_err(|error| Failure::new(format!("write the record of build {id:?}: {error}")))
     }

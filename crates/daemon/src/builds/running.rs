@@ -23,7 +23,7 @@ impl Running {
     pub(super) fn start(prepared: Prepared, recipe: Arc<Recipe>) -> Running {
         let stop = CancellationToken::new();
         let stopped = stop.clone();
-        let task = tokio::spawn(async move {
+        let task = gantry_task::spawn(async move {
             tokio::select! {
                 built = prepared.run() => built.map(Arc::new),
                 () = stopped.cancelled() => Err(Cause::Cancelled("running its steps").into()),

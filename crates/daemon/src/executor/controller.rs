@@ -419,7 +419,7 @@ impl Controller {
             return;
         }
         let networks = Arc::clone(&self.own_networks.networks);
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || networks.close_in_mesh(&addresses)).await
+        if let Ok(Err(error)) = gantry_task::spawn_blocking(move || networks.close_in_mesh(&addresses)).await
         {
             tracing::warn!(error = chain(&error), "the mesh still leads to a task that is stopped");
         }
@@ -479,7 +479,7 @@ impl Controller {
                 let _creating = creating;
                 engine.containers.create(request).await
             };
-            match tokio::spawn(create).await? {
+            match gantry_task::spawn(create).await? {
                 Err(gantry_engine::Error::NameInUse { .. }) if tries < TRIES => {
                     // A container that is being renamed keeps its old name until the disk has the new one.
                     tokio::time::sleep(LOOK * (1 << tries)).await;

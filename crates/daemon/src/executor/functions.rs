@@ -106,8 +106,8 @@ impl Server {
             function,
         });
         let calls = TaskTracker::new();
-        tokio::spawn(accept(Arc::clone(&shared), listener, calls.clone()));
-        tokio::spawn(keep_warm(Arc::clone(&shared)));
+        gantry_task::spawn(accept(Arc::clone(&shared), listener, calls.clone()));
+        gantry_task::spawn(keep_warm(Arc::clone(&shared)));
         Ok(Self { shared, calls })
     }
 
@@ -164,7 +164,7 @@ async fn log(engine: &Engine, host: &ContainerView) -> Result<mpsc::Sender<bytes
     let (sender, mut lines) = mpsc::channel::<bytes::Bytes>(LINES);
     let options = AttachOptions { stdin: true, stream: true, ..AttachOptions::default() };
     let mut attached = engine.processes.attach(host.id.as_str(), options).await?;
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         let Some(mut input) = attached.input.take() else { return };
         loop {
             tokio::select! {
@@ -271,7 +271,7 @@ impl Shared {
     /// Starts a container. If nobody waits for it any more, it is removed again.
     async fn make(&self) -> gantry_engine::Result<Call> {
         let (engine, request) = (self.engine.clone(), self.request.clone());
-        let made = tokio::spawn(async move { Call::begin(&engine, request).await });
+        let made = gantry_task::spawn(async move { Call::begin(&engine, request).await });
         made.await.unwrap_or(Err(gantry_engine::Error::Cancelled("starting the container of a call")))
     }
 

@@ -109,7 +109,7 @@ pub(super) async fn announce(engine: &Engine, own: &ContainerView) -> Result<(),
         return Ok(());
     }
     let elders: Vec<Folder> = elders(engine, own).iter().filter_map(|view| folder_of(engine, view)).collect();
-    let begun = tokio::task::spawn_blocking(move || folder.begin(&elders)).await;
+    let begun = gantry_task::spawn_blocking(move || folder.begin(&elders)).await;
     Ok(begun?.map_err(Failure::BeginHandover)?)
 }
 

@@ -231,7 +231,7 @@ async fn connect(pid: i32, port: u16) -> io::Result<TcpStream> {
     let begun = Instant::now();
     loop {
         let inside = move || NetNs::of_process(pid.cast_unsigned())?.run(TcpSocket::new_v4);
-        let socket = tokio::task::spawn_blocking(inside).await?.map_err(io::Error::other)??;
+        let socket = gantry_task::spawn_blocking(inside).await?.map_err(io::Error::other)??;
         match socket.connect((Ipv4Addr::LOCALHOST, port).into()).await {
             Err(_) if begun.elapsed() < LISTENING => tokio::time::sleep(AGAIN).await,
             Err(error) => return Err(io::Error::other(format!("connect to 127.0.0.1:{port}: {error}"))),

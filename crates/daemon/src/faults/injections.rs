@@ -151,7 +151,7 @@ pub async fn obey(daemon: Arc<Daemon>, orders: Orders) {
 /// of the oldest fault.
 pub async fn survey(daemon: &Daemon, keys: &BTreeSet<&str>, age: SignedDuration) -> Survey {
     let front = Arc::clone(&daemon.front);
-    let figures = tokio::task::spawn_blocking(move || front.figures()).await.unwrap_or_default();
+    let figures = gantry_task::spawn_blocking(move || front.figures()).await.unwrap_or_default();
     let requests = figures.into_iter().map(|one| {
         (
             one.service,

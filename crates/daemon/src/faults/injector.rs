@@ -71,7 +71,7 @@ pub fn start(daemon: Arc<Daemon>, injection: Injection) -> Handle {
     let (wish, wishes) = watch::channel(Wish::Hold(injection.peers.clone()));
     let ended = CancellationToken::new();
     let guard = ended.clone().drop_guard();
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         let word = inject(&daemon, &injection, wishes).await.unwrap_or_else(Word::Failed);
         tell(&daemon, &injection, word);
         drop(guard);

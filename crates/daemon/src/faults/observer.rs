@@ -38,7 +38,7 @@ impl Observer {
     pub fn start(daemon: Arc<Daemon>, fault: Stored) -> Self {
         // The task never waits for anything but this channel and its clocks.
         let (sender, receiver) = mpsc::unbounded_channel();
-        tokio::spawn(observe(daemon, fault, receiver));
+        gantry_task::spawn(observe(daemon, fault, receiver));
         Self(sender)
     }
 

@@ -122,7 +122,7 @@ const PIECES: usize = 8;
 /// a third of the time in which a large archive is unpacked.
 pub fn blocking<S: AsyncRead + Send + Unpin + 'static>(mut source: S) -> impl Read + Send + use<S> {
     let (pieces, incoming) = mpsc::channel(PIECES);
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         loop {
             let mut piece = Vec::with_capacity(PIECE);
             let result = (&mut source).take(PIECE as u64).read_to_end(&mut piece).await;

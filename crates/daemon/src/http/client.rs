@@ -13,6 +13,6 @@ pub async fn send(
     request: Request<Body>,
 ) -> hyper::Result<Response<Incoming>> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection.with_upgrades());
+    gantry_task::spawn(connection.with_upgrades());
     sender.send_request(request).await
 }

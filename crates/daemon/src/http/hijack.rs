@@ -86,7 +86,7 @@ impl Hijack {
         let content_type = if session.attachment.tty || !typed { RAW } else { MULTIPLEXED };
         let (status, body) = match self {
             Self::Upgrade(upgrade, protocol) => {
-                tokio::spawn(session.run_upgraded(upgrade, Wire::Plain));
+                gantry_task::spawn(session.run_upgraded(upgrade, Wire::Plain));
                 let mut response = answer(StatusCode::SWITCHING_PROTOCOLS, Body::empty(), content_type);
                 let headers = response.headers_mut();
                 headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -122,7 +122,7 @@ impl Hijack {
                 "this upgrade is not supported: the endpoint speaks {protocol} only"
             )));
         }
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             match upgrade.await {
                 Ok(connection) => serve(TokioIo::new(connection)).await,
                 Err(error) => tracing::debug!(%error, "client went before its connection was upgraded"),
@@ -162,7 +162,7 @@ impl Hijack {
         attachment.tty = true;
         let session = Session { attachment, at_end };
         let wire = Wire::WebSocket(handshake.payload);
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             session.run_upgraded(upgrade, wire).await;
             then.await;
         });
@@ -290,7 +290,7 @@ impl Session {
         let Attachment { tty, input, output } = self.attachment;
         let at_end = self.at_end;
         if let Some(mut input) = input {
-            tokio::spawn(async move {
+            gantry_task::spawn(async move {
                 let mut body = super::body::reader(body);
                 // Either side may disappear at any time. The output reports how the session ends.
                 let _ = tokio::io::copy(&mut body, &mut input).await;

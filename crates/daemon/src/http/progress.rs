@@ -23,7 +23,7 @@ where
     W: Future<Output = Result<(), ApiError>> + Send + 'static,
 {
     let (sender, mut receiver) = unbounded_channel();
-    let task = AbortOnDropHandle::new(tokio::spawn(carried(work(sender))));
+    let task = AbortOnDropHandle::new(gantry_task::spawn(carried(work(sender))));
     let Some(first) = receiver.recv().await else {
         outcome(task).await?;
         return Ok(stream::chunks("application/json", futures_util::stream::empty()));

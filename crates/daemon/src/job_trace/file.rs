@@ -41,7 +41,7 @@ impl Lines {
             text.push(b'\n');
         }
         let path = self.path.clone();
-        let written = tokio::task::spawn_blocking(move || append(&path, &text)).await?;
+        let written = gantry_task::spawn_blocking(move || append(&path, &text)).await?;
         written.map_err(|error| io::Error::other(format!("write {}: {error}", self.path.display())))
     }
 

@@ -59,9 +59,9 @@ impl Table {
 /// nobody has signed, so TLS is not tried without that.
 async fn connect(config: &Config) -> io::Result<Connection> {
     let opened = if config.get_ssl_mode() == SslMode::Require {
-        config.connect(tls()?).await.map(|(client, connection)| (client, tokio::spawn(connection)))
+        config.connect(tls()?).await.map(|(client, connection)| (client, gantry_task::spawn(connection)))
     } else {
-        config.connect(NoTls).await.map(|(client, connection)| (client, tokio::spawn(connection)))
+        config.connect(NoTls).await.map(|(client, connection)| (client, gantry_task::spawn(connection)))
     };
     let (client, task) = opened.map_err(io::Error::other)?;
     let task = AbortOnDropHandle::new(task);

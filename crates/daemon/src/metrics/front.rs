@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// All of them.
 pub async fn figures(daemon: &Daemon) -> Vec<Figure> {
     let front = Arc::clone(&daemon.front);
-    let all = tokio::task::spawn_blocking(move || front.figures()).await.unwrap_or_default();
+    let all = gantry_task::spawn_blocking(move || front.figures()).await.unwrap_or_default();
     // The agent knows the names, also on a worker.
     let name = |one: &Figures| daemon.front.name_of(&one.service).unwrap_or_else(|| one.service.to_string());
     let mut answers =

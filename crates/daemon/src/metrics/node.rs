@@ -51,7 +51,7 @@ pub async fn registry(daemon: &Daemon) -> Vec<Figure> {
     // A bucket would be listed for each scrape, which costs time and money.
     let is_in_folder = daemon.settings.own_registry.storage.is_none();
     let Some(registry) = daemon.registry.clone().filter(|_| is_in_folder) else { return Vec::new() };
-    let looked = tokio::task::spawn_blocking(move || registry.usage()).await;
+    let looked = gantry_task::spawn_blocking(move || registry.usage()).await;
     let Ok(Ok(usage)) = looked else { return Vec::new() };
     vec![
         Figure::gauge("gantry_registry_repositories", "Repositories of this node's registry")

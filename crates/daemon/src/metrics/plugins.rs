@@ -17,7 +17,7 @@ pub async fn serve(daemon: Arc<Daemon>, stop: CancellationToken) {
         let mut before = std::mem::take(&mut served);
         for plugin in running {
             let key = (plugin.name.clone(), plugin.pid);
-            let begin = || AbortOnDropHandle::new(tokio::spawn(serve_one(Arc::clone(&daemon), plugin)));
+            let begin = || AbortOnDropHandle::new(gantry_task::spawn(serve_one(Arc::clone(&daemon), plugin)));
             let task = before.remove(&key).unwrap_or_else(begin);
             served.insert(key, task);
         }

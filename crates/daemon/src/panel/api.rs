@@ -37,7 +37,7 @@ pub async fn pass(
     let mut response = ask_as(&panel.daemon, &node, &session.actor, request).await?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let node = upgrade::on(&mut response);
-        tokio::spawn(carry(panel.daemon, session, browser, node));
+        gantry_task::spawn(carry(panel.daemon, session, browser, node));
         let protocol = HeaderValue::from_static(PROTOCOL);
         response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, protocol);
         return Ok(response.map(Body::new));

@@ -119,7 +119,7 @@ pub async fn deploy(
         input.write_all(order.file.as_bytes()).await.map_err(failed("tell the command line the file"))?;
     }
     let (listener, words) = mpsc::channel(PIECES);
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         attend(child, order.act, listener).await;
         drop((cell, turn));
     });

@@ -68,7 +68,7 @@ pub async fn leave(State(panel): State<Panel>, Extension(session): Extension<Ses
             let own = daemon.cluster.info().node_id;
             let nodes = daemon.cluster.known_nodes().into_iter();
             for node in nodes.filter(|node| node.manager_status.is_some() && node.id != own) {
-                tokio::spawn(api::end_at(Arc::clone(daemon), node.id.to_string(), signed.clone()));
+                gantry_task::spawn(api::end_at(Arc::clone(daemon), node.id.to_string(), signed.clone()));
             }
         }
         (None, Identity::Token(id)) => daemon.cluster.edit_rights(vec![Step::Remove(Token::key(id))]).await?,

@@ -77,7 +77,7 @@ pub(super) fn listen(
     }
     let listener = UnixListener::bind(&path)?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         loop {
             let accepted = tokio::select! {
                 () = stop.cancelled() => return,
@@ -106,7 +106,7 @@ async fn serve(registry: &Arc<Registry>, retention: Option<Retention>, mut strea
         Err(error) => Answer::Failed(format!("the order is not valid: {error}")),
         Ok(order) => {
             let registry = Arc::clone(registry);
-            let work = tokio::task::spawn_blocking(move || order.carry_out(&registry, retention));
+            let work = gantry_task::spawn_blocking(move || order.carry_out(&registry, retention));
             work.await.unwrap_or_else(|_| Answer::Failed("the collection was interrupted".to_owned()))
         }
     };

@@ -169,7 +169,7 @@ pub fn random<const BYTES: usize>() -> Result<[u8; BYTES], ApiError> {
 async fn hashing<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
     // The turn goes with the work, which a client that leaves does not end.
     let turn = HASHING.acquire().await;
-    let done = tokio::task::spawn_blocking(move || (work(), drop(turn)).0).await;
+    let done = gantry_task::spawn_blocking(move || (work(), drop(turn)).0).await;
     done.map_err(|error| ApiError::internal(format!("hash a password: {error}")))
 }
 

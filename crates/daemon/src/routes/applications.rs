@@ -5,13 +5,12 @@
 //! The client has the lock for as long as it reads the answer. So a client that is killed lets go of it. On a
 //! cluster, clients ask the leader's node.
 
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
 use crate::executor;
+use crate::http::routing::{Routes, post};
 use crate::http::{ApiError, Call, Json, Reply, stream};
 use crate::rights::{Actor, admission};
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::post;
 use bytes::Bytes;
 use futures_util::{StreamExt, future, stream as streams};
 use gantry_api::container::{CreateBody, CreateResponse};
@@ -26,8 +25,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::Mutex as Lock;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/gantry/applications/{name}/lock", post(lock))
         .route("/gantry/services/containers", post(create))
 }

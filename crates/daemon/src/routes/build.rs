@@ -6,16 +6,16 @@ use crate::builds::classic::{self, Order, Origin};
 use crate::builds::here::{self, Source};
 use crate::daemon::{Daemon, Shared};
 use crate::http::hijack::Hijack;
+use crate::http::routing::{Routes, post};
 use crate::http::{ApiError, Call, Json, Reply, body, progress, stream};
 use crate::rights::Actor;
 use crate::rights::credentials::random;
 use crate::server::peer::Caller;
 use crate::telemetry::span::carried;
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
-use axum::routing::post;
-use axum::{Extension, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -37,8 +37,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/grpc", post(grpc))
         .route("/session", post(session))
         .route("/build", post(build))
@@ -185,7 +185,7 @@ async fn build_sent(daemon: Shared, actor: Actor, request: Request) -> Reply {
 async fn follow(daemon: Arc<Daemon>, actor: Actor, order: (BuildOrder, Source)) -> Reply {
     let (sender, receiver) = unbounded_channel();
     let work = carried(async move { here::build(&daemon, &actor, order, sender).await });
-    let work = AbortOnDropHandle::new(tokio::spawn(work));
+    let work = AbortOnDropHandle::new(gantry_task::spawn(work));
     let mut news = UnboundedReceiverStream::new(receiver);
     // Without any news, the order itself was wrong.
     let Some(first) = news.next().await else {

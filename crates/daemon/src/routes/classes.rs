@@ -1,20 +1,18 @@
 //! The endpoints below `/gantry/classes`.
 
 use crate::daemon::{Daemon, Shared};
+use crate::http::routing::{Routes, get};
 use crate::http::{ApiError, Json, Reply, stream};
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::get;
 use gantry_cluster::{RegistryAuthFrom, Rollback};
 use gantry_model::class::{Class, ClassSpec};
 use gantry_planner::class;
 use http::StatusCode;
 use serde_json::json;
-use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/gantry/classes", get(list).post(create))
         .route("/gantry/classes/{name}", get(inspect).put(update).delete(remove))
 }

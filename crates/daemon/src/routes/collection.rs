@@ -4,16 +4,15 @@
 use crate::collection::{self, CollectionError, Demand, Fate, Kind, Report, Verdict};
 use crate::daemon::{Daemon, Shared};
 use crate::http::error::chain;
+use crate::http::routing::{Routes, get};
 use crate::http::{ApiError, Call, Reply, stream};
-use axum::Router;
-use axum::routing::get;
 use jiff::Timestamp;
 use serde::Serialize;
 use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new().route("/gantry/collection", get(forecast).post(collect))
+pub(super) fn routes() -> Routes {
+    Routes::default().route("/gantry/collection", get(forecast).post(collect))
 }
 
 #[derive(Serialize)]

@@ -1,22 +1,20 @@
 //! The endpoints below `/configs`.
 
 use super::swarm::version;
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
+use crate::http::routing::{Routes, get, post};
 use crate::http::{Call, Json, Reply, stream};
 use crate::rights::subject::Thing;
 use crate::rights::{Actor, Pinned, admission};
-use axum::Router;
-use axum::routing::{get, post};
 use gantry_api::filters::Filters;
 use gantry_model::secret::{Config, DataSpec};
 use gantry_rights::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
-use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/configs", get(list))
         .route("/configs/create", post(create))
         .route("/configs/{id}", get(inspect).delete(remove))

@@ -2,19 +2,17 @@
 //!
 //! The kernel's tables of sockets tell it. Connections that have just ended stay there for a minute.
 
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
+use crate::http::routing::{Routes, get};
 use crate::http::{ApiError, Reply, stream};
-use axum::Router;
-use axum::routing::get;
 use gantry_model::container::ContainerStatus;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::Arc;
 
 /// The endpoint.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new().route("/gantry/connections", get(connections))
+pub(super) fn routes() -> Routes {
+    Routes::default().route("/gantry/connections", get(connections))
 }
 
 /// Whom a container calls, and who calls it.
@@ -53,7 +51,7 @@ struct Call {
 async fn connections(daemon: Shared) -> Reply {
     let running = daemon.engine.containers.list().into_iter();
     let running: Vec<_> = running.filter(|view| view.state.status == ContainerStatus::Running).collect();
-    let read = tokio::task::spawn_blocking(move || {
+    let read = gantry_task::spawn_blocking(move || {
         let caller = |view: gantry_engine::ContainerView| {
             let table = |name: &str| std::fs::read_to_string(format!("/proc/{}/net/{name}", view.state.pid));
             let tables = ["tcp", "tcp6"].map(|name| table(name).unwrap_or_default()).concat();

@@ -10,11 +10,10 @@ mod relays;
 mod view;
 
 use crate::daemon::{Daemon, Shared};
+use crate::http::routing::{Routes, delete, get, post, put};
 use crate::http::{ApiError, Call, Heard, Reply, stream};
 use crate::rights::{Actor, Pinned, admission};
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::{delete, get, post, put};
 use gantry_api::config::{EndpointSettings, Invalid, RestartPolicy};
 use gantry_api::container::{ContainersPruned, CreateBody, CreateResponse, WarningsResponse};
 use gantry_engine::{CreateRequest, UpdateRequest};
@@ -22,15 +21,14 @@ use gantry_model::container::{ReadOnlyDepth, Resources, StopTimeout};
 use gantry_rights::{Act, Kind, Verb};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 pub(super) use lifecycle::size as lifecycle_size;
 pub use relays::Relays;
 pub(super) use view::{STORAGE_DRIVER, summary};
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/containers/json", get(list))
         .route("/containers/create", post(create))
         .route("/containers/prune", post(prune))

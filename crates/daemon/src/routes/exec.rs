@@ -1,14 +1,13 @@
 //! The endpoints `/exec` and `/containers/{id}/exec`: further processes in running containers.
 
 use super::containers::lifecycle_size;
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
+use crate::http::routing::{Routes, get, post};
 use crate::http::websocket::{Handshake, Payload};
 use crate::http::{ApiError, Call, Hijack, InputEnd, Json, Reply, stream};
 use crate::rights::{Actor, Pinned};
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{FromRequest, Path, Request};
-use axum::routing::{get, post};
 use bytes::Bytes;
 use gantry_api::container::IdResponse;
 use gantry_api::exec::{ExecCreateBody, ExecInspect, ExecProcess, ExecStartBody};
@@ -17,11 +16,10 @@ use gantry_engine::{ExecSpec, ExecStart, ExecView};
 use gantry_rights::{Act, Kind, Verb};
 use http::{HeaderMap, StatusCode};
 use rustix::process::{Pid, Signal, kill_process};
-use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/containers/{id}/exec", post(create))
         .route("/exec/{id}/start", post(start))
         .route("/exec/{id}/resize", post(resize))

@@ -1,20 +1,18 @@
 //! The endpoints below `/gantry/faults`, and those below `/gantry/injections`, which managers call on each node.
 
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
 use crate::faults::control::{self, Namesake};
 use crate::faults::injections;
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Call, Json, Reply, stream};
 use crate::rights::Actor;
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::{get, post};
 use gantry_model::fault::{FaultSpec, Orders};
 use gantry_model::id::ConfigId;
 use gantry_rights::{Act, Kind, Verb};
 use http::StatusCode;
 use jiff::SignedDuration;
 use serde_json::json;
-use std::sync::Arc;
 
 /// The filters for lists of faults.
 const FILTERS: [&str; 3] = ["label", "name", "state"];
@@ -22,8 +20,8 @@ const FILTERS: [&str; 3] = ["label", "name", "state"];
 const ALL: &str = "_all";
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/gantry/faults", get(list).post(create))
         .route("/gantry/faults/{name}", get(inspect).delete(remove))
         .route("/gantry/faults/{name}/stop", post(stop))
@@ -80,7 +78,7 @@ async fn lasting(daemon: Shared) -> Reply {
 
 async fn obey(daemon: Shared, Json(orders): Json<Orders>) -> Reply {
     // A leader that gives up waiting must not leave them half done.
-    let obeyed = tokio::spawn(injections::obey(daemon.0, orders)).await;
+    let obeyed = gantry_task::spawn(injections::obey(daemon.0, orders)).await;
     stream::json(
         &obeyed.map_err(|error| ApiError::internal(format!("carry out the orders of faults: {error}")))?,
     )

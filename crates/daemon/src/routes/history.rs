@@ -1,16 +1,14 @@
 //! `GET /gantry/history`: what this node, one of its containers or all containers of a service here have used. Parameters:
 //! `container`, `service` or `volume` (its size), and `span=hour|day|now`.
 
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
 use crate::history::{Span, Subject};
+use crate::http::routing::{Routes, get};
 use crate::http::{ApiError, Call, Reply, stream};
-use axum::Router;
-use axum::routing::get;
-use std::sync::Arc;
 
 /// The endpoint.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new().route("/gantry/history", get(history))
+pub(super) fn routes() -> Routes {
+    Routes::default().route("/gantry/history", get(history))
 }
 
 async fn history(daemon: Shared, call: Call) -> Reply {

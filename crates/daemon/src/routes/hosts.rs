@@ -1,22 +1,20 @@
 //! `GET /gantry/hosts`: the host names for which the front door answers, as the managers know them.
 
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
 use crate::front::acme::certificates;
+use crate::http::routing::{Routes, get};
 use crate::http::{Reply, stream};
 use crate::rights::Actor;
 use crate::rights::subject::sees_service;
-use axum::Router;
-use axum::routing::get;
 use gantry_model::front::FrontService;
 use gantry_planner::State;
 use gantry_planner::assignment::front_services;
 use gantry_router::labels::{self, Named};
 use serde::Serialize;
-use std::sync::Arc;
 
 /// The endpoint.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new().route("/gantry/hosts", get(list))
+pub(super) fn routes() -> Routes {
+    Routes::default().route("/gantry/hosts", get(list))
 }
 
 /// One route.

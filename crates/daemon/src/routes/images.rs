@@ -12,13 +12,12 @@ pub(super) mod transfer;
 mod verify;
 
 use crate::daemon::{Daemon, Shared};
+use crate::http::routing::{Routes, any, get, post};
 use crate::http::{ApiError, Call, Reply, stream};
 use crate::rights::Actor;
 use crate::rights::admission::image as admission;
 use crate::routes::containers::STORAGE_DRIVER;
-use axum::Router;
 use axum::extract::{Path, Request};
-use axum::routing::{get, post};
 use gantry_api::container::GraphDriver;
 use gantry_api::image::{
     HistoryEntry, ImageDeleted, ImageInspect, ImageMetadata, ImageSummary, ImagesPruned, RootFs,
@@ -35,15 +34,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/images/json", get(list))
         .route("/images/search", get(search::search))
         .route("/images/create", post(transfer::create))
         .route("/images/load", post(transfer::load))
         .route("/images/get", get(transfer::save_many))
         .route("/images/prune", post(prune))
-        .route("/images/{*rest}", axum::routing::any(by_name))
+        .route("/images/{*rest}", any(by_name))
         .route("/distribution/{*rest}", get(transfer::distribution))
         .route("/gantry/signatures", get(verify::verify))
         .route("/gantry/artifacts", get(artifact::pull).post(artifact::push))
@@ -80,7 +79,7 @@ async fn blocking<T: Send + 'static>(
     act: impl FnOnce(&Arc<Store>) -> Result<T, gantry_images::Error> + Send + 'static,
 ) -> Result<T, ApiError> {
     let images = Arc::clone(&daemon.images);
-    match tokio::task::spawn_blocking(move || act(&images)).await {
+    match gantry_task::spawn_blocking(move || act(&images)).await {
         Ok(result) => Ok(result?),
         Err(error) => Err(ApiError::internal(format!("work on the image store: {error}"))),
     }

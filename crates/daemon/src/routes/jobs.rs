@@ -1,13 +1,12 @@
 //! The endpoints below `/gantry/jobs`. A job is created and changed as the service that it is.
 
 use super::tasks::log_stream;
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Call, Reply, stream};
 use crate::rights::subject::sees_service;
 use crate::rights::{Actor, Pinned};
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::{get, post};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
 use gantry_cluster::{Cluster, LogMessage, LogMessages};
@@ -29,8 +28,8 @@ const FILTERS: [&str; 5] = ["id", "label", "name", "state", "trouble"];
 const TIMES: (usize, usize) = (10, 1000);
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/gantry/jobs", get(list))
         .route("/gantry/jobs/{id}", get(inspect).delete(remove))
         .route("/gantry/jobs/{id}/{action}", post(act))
@@ -53,7 +52,7 @@ async fn list(daemon: Shared, actor: Actor, call: Call) -> Reply {
     }
     let (state, now) = (daemon.cluster.state().await?, daemon.cluster.now());
     // There may be a hundred thousand.
-    let listed = tokio::task::spawn_blocking(move || {
+    let listed = gantry_task::spawn_blocking(move || {
         let services = state.services().iter().filter(|service| {
             filters.prefix("id", service.id.as_str())
                 && filters.prefix("name", &service.spec.name)

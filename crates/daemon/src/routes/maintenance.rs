@@ -3,19 +3,17 @@
 use super::jobs::refused;
 use super::settings::{Kind, Named, state};
 use crate::daemon::{Daemon, Shared};
+use crate::http::routing::{Routes, get};
 use crate::http::{ApiError, Json, Reply, stream};
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::get;
 use gantry_planner::maintenance;
 use gantry_planner::settings::Settings;
-use std::sync::Arc;
 
 const WINDOW: Kind = Kind { label: maintenance::KIND, noun: "maintenance window" };
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/gantry/maintenance", get(list).post(create))
         .route("/gantry/maintenance/{name}", get(inspect).put(update).delete(remove))
 }

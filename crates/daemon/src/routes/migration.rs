@@ -1,15 +1,13 @@
 //! The endpoints below `/gantry/migration`; [`gantry_api::migration`] lists them.
 
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
+use crate::http::routing::{Routes, get, post};
 use crate::http::{Call, Json, Reply, progress, stream};
-use axum::Router;
-use axum::routing::{get, post};
 use gantry_api::migration::Request;
-use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/gantry/migration", get(status).post(switch))
         .route("/gantry/migration/plan", post(plan))
         .route("/gantry/migration/back", post(back))

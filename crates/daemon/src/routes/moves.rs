@@ -1,21 +1,19 @@
 //! Moves of running tasks (docs/handover.md). `POST /gantry/tasks/{id}/move` asks a manager for one. That manager uses the
 //! endpoints below `/gantry/moves` of the two nodes.
 
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Call, Reply, body, stream};
 use crate::rights::Pinned;
-use axum::Router;
 use axum::body::Body;
 use axum::extract::Path;
-use axum::routing::{get, post};
 use gantry_planner::moving::LONGEST_PAUSE;
 use http::StatusCode;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/gantry/tasks/{id}/move", post(move_task))
         .route("/gantry/moves/{container}", get(check).post(depart).put(arrive).delete(resume))
 }
@@ -30,7 +28,8 @@ fn timeout(call: &Call, most: Duration) -> Result<Duration, ApiError> {
 async fn move_task(daemon: Shared, Pinned(task): Pinned, call: Call) -> Reply {
     let (node, timeout) = (call.query.required("node")?.to_owned(), timeout(&call, LONGEST_PAUSE)?);
     // It goes on if the client is gone.
-    let moved = tokio::spawn(async move { crate::moving::carry_out(&daemon, &task, &node, timeout).await });
+    let moved =
+        gantry_task::spawn(async move { crate::moving::carry_out(&daemon, &task, &node, timeout).await });
     stream::json(&moved.await.map_err(|error| ApiError::internal(format!("move a task: {error}")))??)
 }
 

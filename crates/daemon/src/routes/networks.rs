@@ -2,12 +2,11 @@
 
 use crate::daemon::{Daemon, Shared};
 use crate::executor::LABEL_TASK_ID;
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Call, Heard, Json, Reply, stream};
 use crate::rights::admission::host::Host;
 use crate::rights::subject::Thing;
 use crate::rights::{Actor, Pinned, admission};
-use axum::Router;
-use axum::routing::{get, post};
 use gantry_api::container::ConnectBody;
 use gantry_api::filters::Filters;
 use gantry_api::network::{
@@ -27,8 +26,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/networks", get(list))
         .route("/networks/create", post(create))
         .route("/networks/prune", post(prune))
@@ -330,7 +329,7 @@ async fn blocking<T: Send + 'static>(
     act: impl FnOnce(&Networks) -> Result<T, gantry_network::NetworkError> + Send + 'static,
 ) -> Result<T, ApiError> {
     let networks = Arc::clone(&daemon.networks);
-    match tokio::task::spawn_blocking(move || act(&networks)).await {
+    match gantry_task::spawn_blocking(move || act(&networks)).await {
         Ok(result) => Ok(result?),
         Err(error) => Err(ApiError::internal(format!("change the networks of this node: {error}"))),
     }

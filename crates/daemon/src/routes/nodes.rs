@@ -1,13 +1,12 @@
 //! The endpoints below `/nodes`.
 
 use super::swarm::version;
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Call, Hijack, Json, Reply, stream};
 use crate::rights::subject::sees_task;
 use crate::rights::{Actor, introduction};
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::{get, post};
 use gantry_api::filters::Filters;
 use gantry_model::node::{Availability, Node, NodeSpec};
 use gantry_model::task::Task;
@@ -17,8 +16,8 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/nodes", get(list))
         .route("/nodes/{id}", get(inspect).delete(remove))
         .route("/nodes/{id}/update", post(update))

@@ -3,20 +3,19 @@
 //! `POST /gantry/panel/link`: a link for one log-in as the client. `POST /gantry/panel/connect`: the connection becomes one to the panel.
 //! `POST /gantry/panel/end`: ends a session that another manager has ended.
 
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
+use crate::http::routing::{Routes, post};
 use crate::http::{ApiError, Call, Hijack, Reply, stream};
 use crate::panel::{self, Way};
 use crate::rights::Actor;
 use crate::server::peer::Client;
-use axum::routing::post;
-use axum::{Extension, Router};
+use axum::Extension;
 use gantry_rights::Identity;
 use http::StatusCode;
-use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/gantry/panel/link", post(link))
         .route("/gantry/panel/connect", post(connect))
         .route("/gantry/panel/end", post(end))

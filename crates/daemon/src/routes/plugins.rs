@@ -3,11 +3,10 @@
 use super::images::transfer::{Lines, auth, parse};
 use crate::daemon::{Daemon, Shared};
 use crate::http::progress::{self, Reports};
+use crate::http::routing::{Routes, any, get, post};
 use crate::http::{ApiError, Call, Json, Reply, body, stream};
 use crate::rights::Actor;
-use axum::Router;
 use axum::extract::{FromRequest, Path, Request};
-use axum::routing::{any, get, post};
 use gantry_api::progress::JsonMessage;
 use gantry_engine::PluginSource;
 use gantry_model::reference::Reference;
@@ -21,8 +20,8 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/plugins", get(list))
         .route("/plugins/privileges", get(privileges))
         .route("/plugins/pull", post(install))

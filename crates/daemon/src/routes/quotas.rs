@@ -1,19 +1,17 @@
 //! The endpoints below `/gantry/quotas`.
 
 use super::settings::{Kind, Named, state};
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
+use crate::http::routing::{Routes, get};
 use crate::http::{Json, Reply, stream};
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::get;
 use gantry_planner::team;
-use std::sync::Arc;
 
 const QUOTA: Kind = Kind { label: team::KIND, noun: "quota" };
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/gantry/quotas", get(list).post(create))
         .route("/gantry/quotas/{owner}", get(inspect).put(update).delete(remove))
 }

@@ -5,16 +5,14 @@
 
 use crate::daemon::{Daemon, Shared};
 use crate::http::error::chain;
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Reply, stream};
-use axum::Router;
-use axum::routing::{get, post};
 use gantry_registry::{Options, Registry};
 use serde_json::{Value, json};
-use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new().route("/gantry/registry", get(show)).route("/gantry/registry/prune", post(prune))
+pub(super) fn routes() -> Routes {
+    Routes::default().route("/gantry/registry", get(show)).route("/gantry/registry/prune", post(prune))
 }
 
 async fn show(daemon: Shared) -> Reply {
@@ -50,7 +48,7 @@ async fn ask<T: Send + 'static>(
     let registry = daemon.registry.clone().ok_or_else(|| {
         ApiError::not_found("this node has no registry: `gantry daemon --registry-listen ADDRESS` starts one")
     })?;
-    let done = tokio::task::spawn_blocking(move || work(&registry)).await;
+    let done = gantry_task::spawn_blocking(move || work(&registry)).await;
     let done = done.map_err(|error| ApiError::internal(format!("{act}: {error}")))?;
     done.map_err(|error| ApiError::internal(format!("{act}: {}", chain(&error))))
 }

@@ -8,16 +8,13 @@ mod sockets;
 mod tokens;
 mod users;
 
-use crate::daemon::Daemon;
-use axum::Router;
-use axum::routing::{delete, get, post, put};
+use crate::http::routing::{Routes, delete, get, post, put};
 use gantry_rights::record::{Group, Provider, Role, User};
 use records::{create, inspect, list, remove, update};
-use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/gantry/users", get(list::<User>).post(users::create))
         .route("/gantry/users/{name}", get(inspect::<User>).put(update::<User>).delete(users::remove))
         .route("/gantry/users/{name}/password", put(users::set_password))

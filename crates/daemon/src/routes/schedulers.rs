@@ -7,25 +7,23 @@ pub use subscription::Subscriptions;
 use super::jobs::refused;
 use super::services;
 use crate::daemon::{Daemon, Shared};
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Call, Heard, Json, Reply, stream};
-use axum::Router;
 use axum::extract::Path;
-use axum::routing::{get, post};
 use gantry_model::job::JobAction;
 use gantry_model::service::ServiceSpec;
 use gantry_planner::offer::{self, Launch, Wish};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a declined offer is not made again: unless the scheduler says otherwise, and at most.
 const REFUSAL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_hours(24));
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/gantry/schedulers/{name}/subscribe", post(subscribe))
         .route("/gantry/schedulers/{name}/accept", post(accept))
         .route("/gantry/schedulers/{name}/decline", post(decline))

@@ -1,12 +1,11 @@
 //! The endpoints below `/secrets`.
 
 use super::swarm::version;
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Call, Json, Reply, stream};
 use crate::rights::subject::Thing;
 use crate::rights::{Actor, Pinned, admission};
-use axum::Router;
-use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use gantry_api::filters::Filters;
@@ -15,11 +14,10 @@ use gantry_model::secret::{DataSpec, Secret};
 use gantry_rights::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
-use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/secrets", get(list))
         .route("/secrets/create", post(create))
         .route("/secrets/{id}", get(inspect).delete(remove))

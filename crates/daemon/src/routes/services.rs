@@ -9,12 +9,11 @@ mod trial;
 use super::swarm::version;
 use super::tasks::log_stream;
 use crate::daemon::{Daemon, Shared};
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Call, Heard, Reply, stream};
 use crate::rights::subject::sees_service;
 use crate::rights::{Actor, Pinned, admission};
 use crate::telemetry::span;
-use axum::Router;
-use axum::routing::{get, post};
 use gantry_api::config::host_options;
 use gantry_api::filters::Filters;
 use gantry_cluster::{ErrorKind, RegistryAuthFrom, Rollback};
@@ -27,11 +26,10 @@ use gantry_planner::status::service_status;
 use gantry_rights::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
-use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/services", get(list))
         .route("/services/create", post(create))
         .route("/services/{id}", get(inspect).delete(remove))

@@ -1,22 +1,20 @@
 //! The endpoints below `/gantry/store`: the cluster's store, its move, backups and repairs (docs/stores.md).
 
 use super::swarm::{advertised, need_root, resolve};
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Call, Json, Reply, body, stream};
-use axum::Router;
 use axum::body::Body;
 use axum::response::IntoResponse;
-use axum::routing::{get, post};
 use gantry_cluster::{RepairRequest, RestoreRequest, StoreSpec};
 use http::header;
-use std::sync::Arc;
 
 /// The largest backup. One of 200 000 tasks has a hundredth of that.
 const LARGEST: usize = 2 << 30;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/gantry/store", get(inspect))
         .route("/gantry/store/key", get(key))
         .route("/gantry/store/move", post(move_to))
@@ -30,7 +28,7 @@ async fn to_the_end<T: serde::Serialize + Send + 'static>(
     work: impl Future<Output = gantry_cluster::Result<T>> + Send + 'static,
 ) -> Reply {
     let outcome =
-        tokio::spawn(work).await.map_err(|e| ApiError::internal(format!("work on the store: {e}")))?;
+        gantry_task::spawn(work).await.map_err(|e| ApiError::internal(format!("work on the store: {e}")))?;
     stream::json(&outcome?)
 }
 

@@ -1,10 +1,9 @@
 //! The endpoints below `/swarm`: create, join, leave, inspect and change the cluster.
 
 use crate::daemon::{Daemon, Shared};
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Call, Json, Reply, stream};
 use crate::rights::Actor;
-use axum::Router;
-use axum::routing::{get, post};
 use gantry_cluster::{InitRequest, JoinRequest, Reach, Rotate, StoreSpec};
 use gantry_model::node::Availability;
 use gantry_model::nullable;
@@ -14,11 +13,10 @@ use gantry_rights::{Act, Kind, Verb};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/swarm", get(inspect))
         .route("/swarm/init", post(init))
         .route("/swarm/join", post(join))

@@ -4,13 +4,12 @@ mod events;
 mod info;
 mod usage;
 
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
 use crate::http::error::chain;
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Call, Json, Reply, stream};
 use crate::rights::Actor;
-use axum::Router;
 use axum::response::Response;
-use axum::routing::{get, post};
 use futures_util::StreamExt;
 use gantry_api::auth::{AuthConfig, AuthResponse};
 use gantry_api::event::{EventActor, EventMessage};
@@ -24,8 +23,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/_ping", get(ping))
         .route("/version", get(version))
         .route("/info", get(info::info))

@@ -1,14 +1,13 @@
 //! The endpoints below `/tasks`, and the logs of tasks and services.
 
 use super::containers::logs::{frame_or_raw, tail, timestamp};
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
 use crate::http::hijack::frame_of;
+use crate::http::routing::{Routes, get};
 use crate::http::{ApiError, Call, Reply, stream};
 use crate::rights::subject::sees_task;
 use crate::rights::{Actor, Pinned};
-use axum::Router;
 use axum::response::Response;
-use axum::routing::get;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use gantry_api::filters::Filters;
@@ -27,8 +26,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/tasks", get(list))
         .route("/tasks/{id}", get(inspect))
         .route("/tasks/{id}/logs", get(logs))

@@ -1,14 +1,11 @@
 //! Endpoints that Gantry does not support yet. They say so clearly, instead of "page not found".
 
-use crate::daemon::Daemon;
 use crate::http::ApiError;
-use axum::Router;
-use axum::routing::any;
-use std::sync::Arc;
+use crate::http::routing::{Routes, any};
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/containers/{id}/checkpoints", any(checkpoints))
         .route("/containers/{id}/checkpoints/{name}", any(checkpoints))
 }

@@ -3,23 +3,21 @@
 //! `GET /gantry/volumes/backup?name=` streams one. `POST /gantry/volumes/restore?name=&force=` takes one; with `check=1` it only
 //! says whether it would.
 
-use crate::daemon::{Daemon, Shared};
+use crate::daemon::Shared;
+use crate::http::routing::{Routes, get, post};
 use crate::http::{ApiError, Call, Json, Reply, body, stream};
 use crate::rights::subject::Subject;
 use crate::rights::{Actor, admission};
-use axum::Router;
 use axum::body::Body;
 use axum::extract::Path;
-use axum::routing::{get, post};
 use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumesPruned};
 use gantry_engine::{Occupied, VolumeRequest, VolumeView};
 use gantry_rights::{Act, Kind, Verb};
 use http::StatusCode;
-use std::sync::Arc;
 
 /// The endpoints.
-pub(super) fn routes() -> Router<Arc<Daemon>> {
-    Router::new()
+pub(super) fn routes() -> Routes {
+    Routes::default()
         .route("/volumes", get(list))
         .route("/volumes/create", post(create))
         .route("/volumes/prune", post(prune))

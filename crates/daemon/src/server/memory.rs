@@ -40,7 +40,7 @@ async fn tidy_up() {
             let since = Instant::now();
             while since.elapsed() < LONGEST && timeout(quiet, ENDED.notified()).await.is_ok() {}
             // This looks at every free block, so it must not run on a thread that serves others.
-            let _ = tokio::task::spawn_blocking(process::trim_heap).await;
+            let _ = gantry_task::spawn_blocking(process::trim_heap).await;
         }
         if let Err(error) = process::forget_code() {
             tracing::debug!(%error, "return the memory of code");

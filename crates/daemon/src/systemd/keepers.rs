@@ -60,7 +60,7 @@ impl Keepers {
         let keepers = Arc::new(self);
         while stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await.is_some() {
             let keepers = Arc::clone(&keepers);
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || keepers.gather()).await {
+            if let Ok(Err(error)) = gantry_task::spawn_blocking(move || keepers.gather()).await {
                 tracing::warn!(
                     error = crate::http::error::chain(&error),
                     "move monitors out of the daemon's unit"

@@ -35,7 +35,7 @@ pub async fn follow_all(daemon: Arc<Daemon>, queue: &'static Queue, stop: Cancel
                 // the beginning: its first words may be older than the moment that counts as its start.
                 let begun = if known.insert(id.clone()) { view.created.max(first) } else { since };
                 let (daemon, attributes) = (Arc::clone(&daemon), attributes(&daemon, view));
-                followed.insert(id.clone(), tokio::spawn(follow(daemon, queue, id, begun, attributes)));
+                followed.insert(id.clone(), gantry_task::spawn(follow(daemon, queue, id, begun, attributes)));
             }
         }
         since = since.max(now - STEP);

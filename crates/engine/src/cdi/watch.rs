@@ -16,7 +16,7 @@ fn look(context: &Context) -> Vec<Device> {
 /// Publishes the changes from now on, until the engine closes.
 pub(crate) fn begin(context: Arc<Context>) {
     let mut known = look(&context);
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         while context.closing.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
             let own = Arc::clone(&context);
             let Ok(now) = blocking("looking for devices", move || Ok(look(&own))).await else { return };

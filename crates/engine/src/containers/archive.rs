@@ -88,7 +88,7 @@ impl Containers {
         let (near, far) = UnixStream::pair().map_err(io("make a pipe for", path))?;
         near.set_nonblocking(true).map_err(io("make a pipe for", path))?;
         let mut near = tokio::net::UnixStream::from_std(near).map_err(io("make a pipe for", path))?;
-        let feeding = tokio::spawn(async move {
+        let feeding = gantry_task::spawn(async move {
             // If unpacking fails, the other end of the socket is closed, and this copy ends too. The
             // unpacking thread reports the reason.
             let copied = tokio::io::copy(&mut archive, &mut near).await;
@@ -203,7 +203,7 @@ fn packed(
     let (near, far) = UnixStream::pair().map_err(io("make a pipe for", "archive"))?;
     near.set_nonblocking(true).map_err(io("make a pipe for", "archive"))?;
     let near = tokio::net::UnixStream::from_std(near).map_err(io("make a pipe for", "archive"))?;
-    tokio::task::spawn_blocking(move || {
+    gantry_task::spawn_blocking(move || {
         let mut out = BufWriter::with_capacity(PIECE, far);
         let done = pack(&mut out).and_then(|()| out.flush());
         match done {

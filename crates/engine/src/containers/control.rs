@@ -172,7 +172,7 @@ impl Containers {
             return send(run);
         }
         let (run, closing) = (run.clone(), self.context.closing.clone());
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             let ready = async {
                 let mut pause = Duration::from_millis(1);
                 while gantry_linux::process::loses_signal(run.pid, signal) {

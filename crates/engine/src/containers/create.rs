@@ -36,7 +36,7 @@ impl Containers {
         Box::pin(async move {
             let this = self.clone();
             // A client that disconnects must not leave a half-made container.
-            tokio::spawn(async move { this.create_whole(request).await })
+            gantry_task::spawn(async move { this.create_whole(request).await })
                 .await
                 .map_err(|_| Error::Cancelled("creating a container"))?
         })

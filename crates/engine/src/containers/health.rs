@@ -97,7 +97,7 @@ impl Containers {
         };
         let Some(check) = check else { return };
         let (this, container, run) = (self.clone(), Arc::clone(container), run.clone());
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             tokio::select! {
                 () = this.check_forever(&container, &check) => {}
                 () = run.over.cancelled() => {}

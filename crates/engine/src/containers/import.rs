@@ -43,7 +43,7 @@ impl Containers {
     /// durable when this returns.
     pub async fn import(&self, request: ImportRequest, log: Log) -> Result<Created> {
         let this = self.clone();
-        let whole = tokio::spawn(async move { this.import_whole(request, log).await });
+        let whole = gantry_task::spawn(async move { this.import_whole(request, log).await });
         whole.await.map_err(|_| Error::Cancelled("importing a container"))?
     }
 

@@ -34,7 +34,7 @@ impl Containers {
     ) -> Result<T> {
         let container = self.directory.find(reference)?;
         let this = self.clone();
-        tokio::spawn(async move { work.run(this, container).await })
+        gantry_task::spawn(async move { work.run(this, container).await })
             .await
             .map_err(|_| Error::Cancelled("a change of a container"))?
     }
@@ -171,7 +171,7 @@ impl Containers {
         });
         let (this, watched) = (self.clone(), Arc::clone(container));
         let watched_run = run.clone();
-        tokio::spawn(async move { this.watch(watched, watched_run, exit).await });
+        gantry_task::spawn(async move { this.watch(watched, watched_run, exit).await });
         self.start_health(container, &run);
     }
 
@@ -359,7 +359,7 @@ impl Containers {
         let token = CancellationToken::new();
         container.restart.lock().unwrap_or_else(PoisonError::into_inner).pending = Some(token.clone());
         let (this, container) = (self.clone(), Arc::clone(container));
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = token.cancelled() => return,

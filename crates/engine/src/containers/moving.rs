@@ -271,7 +271,7 @@ impl Containers {
         let Some(until) = self.frozen_until(container) else { return };
         let (this, container) = (self.clone(), Arc::clone(container));
         let mut left = Duration::try_from(until.duration_since(Timestamp::now())).unwrap_or_default();
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             while this.context.closing.run_until_cancelled(tokio::time::sleep(left)).await.is_some() {
                 let _operation = container.operation.lock().await;
                 // Another time belongs to a later move.

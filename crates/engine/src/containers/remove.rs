@@ -31,7 +31,7 @@ impl Containers {
         }
         let container = self.directory.find(reference)?;
         let this = self.clone();
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             let removed = this.remove_container(&container, options).await;
             // The client that removed it needs no later answer to a wait.
             this.exits().forget(&container.id);

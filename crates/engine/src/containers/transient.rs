@@ -73,7 +73,7 @@ impl Containers {
     pub async fn run_transient(&self, request: TransientRequest) -> Result<Transient> {
         let this = self.clone();
         // A caller that disconnects must not leave a half-made process.
-        let running = tokio::spawn(async move { this.begin_transient(request).await });
+        let running = gantry_task::spawn(async move { this.begin_transient(request).await });
         running.await.map_err(|_| crate::error::Error::Cancelled("starting a process"))?
     }
 
@@ -117,7 +117,7 @@ impl Containers {
         container.set_run(Some(run.clone()));
         container.life.send_modify(|life| life.running = true);
         let (this, watched) = (self.clone(), Arc::clone(&container));
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             let told = tokio::select! {
                 told = monitor::wait_exit(exit) => told,
                 () = this.context.closing.cancelled() => return,

@@ -60,7 +60,7 @@ impl Keeper {
         folder.context.config.plugins.announce(folder.managed(record, Some(pid)));
         let stop = CancellationToken::new();
         let (folder, record, told) = (folder.clone(), record.clone(), stop.clone());
-        let task = tokio::spawn(async move {
+        let task = gantry_task::spawn(async move {
             folder.context.closing.run_until_cancelled(keep(&folder, &record, launched, &told)).await;
         });
         Self { stop, task }

@@ -169,7 +169,7 @@ impl Processes {
         let processes = self.clone();
         let (started, owner) = (Arc::clone(&exec), Arc::clone(&container));
         // A client that disconnects must not leave a process that nobody watches.
-        let ran = tokio::spawn(async move { processes.run(&owner, &started, size, client).await })
+        let ran = gantry_task::spawn(async move { processes.run(&owner, &started, size, client).await })
             .await
             .map_err(|_| Error::Cancelled("starting an exec"))?;
         match ran {
@@ -212,7 +212,7 @@ impl Processes {
             Ok((run, exit)) => {
                 exec.state().run = Some(run.clone());
                 let (processes, exec, container) = (self.clone(), Arc::clone(exec), Arc::clone(container));
-                tokio::spawn(async move { processes.watch(container, exec, run, exit).await });
+                gantry_task::spawn(async move { processes.watch(container, exec, run, exit).await });
                 Ok(())
             }
             Err(error) => {
@@ -375,7 +375,7 @@ impl Processes {
             tracing::warn!(exec = exec.id, error = error.whole(), "remove an exec's folder");
         }
         let (processes, id) = (self.clone(), exec.id.clone());
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             tokio::select! {
                 () = tokio::time::sleep(REMEMBERED) => {}
                 () = processes.context.closing.cancelled() => return,
@@ -479,7 +479,7 @@ impl Processes {
             let run = ExecRun { pid: run.pid, pidfd: Some(run.pidfd), dir: run.dir };
             exec.state().run = Some(run.clone());
             let processes = self.clone();
-            tokio::spawn(async move { processes.watch(container, exec, run, exit).await });
+            gantry_task::spawn(async move { processes.watch(container, exec, run, exit).await });
         } else {
             let code = read_exit(dir).map_or(137, |status| status.exit_code);
             exec.finish(code);

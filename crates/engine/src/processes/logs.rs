@@ -321,7 +321,7 @@ pub(crate) fn stream(
 ) -> mpsc::Receiver<Vec<Result<LogLine>>> {
     // A batch is the result of one read, so a client that does not read uses little memory.
     let (sender, receiver) = mpsc::channel(1);
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         let pumped = async { pump(reader.await?, &options, ended, &sender).await };
         if let Err(error) = pumped.await {
             let _ = sender.send(vec![Err(error)]).await;

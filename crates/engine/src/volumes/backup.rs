@@ -61,7 +61,7 @@ impl Volumes {
         let (this, volume) = (self.clone(), name.to_owned());
         let (root, visit) = blocking("opening a volume", move || this.visit(&volume)).await?;
         let (near, far) = UnixStream::pair().map_err(io("make a pipe for", name))?;
-        let packing = tokio::task::spawn_blocking(move || {
+        let packing = gantry_task::spawn_blocking(move || {
             let packed = write(&root, &Head { format: FORMAT, labels }, far);
             drop((root, visit));
             packed

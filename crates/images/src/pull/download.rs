@@ -82,7 +82,7 @@ impl LayerTask {
             diff_id: self.diff_id,
             chain: self.chain,
         };
-        let worker = tokio::task::spawn_blocking(move || {
+        let worker = gantry_task::spawn_blocking(move || {
             // Released when the thread no longer uses the files, even if the pull itself was given up long
             // before.
             let _guard = guard;

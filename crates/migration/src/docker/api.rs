@@ -150,7 +150,7 @@ impl Api {
         let stream = TokioIo::new(UnixStream::connect(&self.socket).await?);
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;
-        tokio::spawn(connection);
+        gantry_task::spawn(connection);
         let request = http::Request::builder().method(method).uri(path).header(http::header::HOST, "docker");
         let request = request.body(Empty::<Bytes>::new()).map_err(io::Error::other)?;
         let answer = sender.send_request(request).await.map_err(io::Error::other)?;

@@ -104,7 +104,7 @@ impl Users {
         };
         let Ok(_turn) = self.turns.acquire().await else { return false };
         let (given, against) = (password.to_owned(), Arc::clone(&hash));
-        let verified = tokio::task::spawn_blocking(move || bcrypt::verify(given, &against));
+        let verified = gantry_task::spawn_blocking(move || bcrypt::verify(given, &against));
         let right = matches!(verified.await, Ok(Ok(true))) && known;
         if right {
             let mut state = self.lock();

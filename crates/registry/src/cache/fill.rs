@@ -82,7 +82,7 @@ impl Cache {
         digest: Digest,
     ) -> watch::Receiver<Progress> {
         let (cache, (progress, seen)) = (Arc::clone(self), watch::channel(Progress::default()));
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             let end = cache.fill(&registry, &name, digest, &progress).await.unwrap_or_else(|problem| {
                 tracing::warn!(%digest, problem = chain(&problem), "a blob is not cached");
                 match problem {
@@ -137,7 +137,7 @@ impl Cache {
 fn share(pieces: Pieces, file: Arc<File>, progress: watch::Sender<Progress>) -> Pieces {
     let write = move |piece: bytes::Bytes| {
         let (file, progress) = (Arc::clone(&file), progress.clone());
-        let written = tokio::task::spawn_blocking(move || {
+        let written = gantry_task::spawn_blocking(move || {
             let place = progress.borrow().written;
             file.write_all_at(&piece, place)?;
             progress.send_modify(|progress| progress.written += piece.len() as u64);

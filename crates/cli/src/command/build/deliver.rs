@@ -34,7 +34,7 @@ pub async fn deliver(image: &BuiltImage, output: &Output, context: &Context) -> 
         (Form::Layout, Some(path)) => {
             let (names, archive, path) = (names.to_vec(), SyncIoBridge::new(archive), path.clone());
             let act = format!("write the image to the folder {}", path.display());
-            let written = tokio::task::spawn_blocking(move || layout::write(archive, &names, &path)).await;
+            let written = gantry_task::spawn_blocking(move || layout::write(archive, &names, &path)).await;
             written.map_err(io::Error::other).flatten().map_err(Error::io(act))
         }
         (Form::Image | Form::Layout, path) => {
@@ -47,7 +47,7 @@ pub async fn deliver(image: &BuiltImage, output: &Output, context: &Context) -> 
         }
         (Form::Folder, Some(path)) => {
             let (archive, path) = (keep(archive).await?, path.clone());
-            let unpacked = tokio::task::spawn_blocking(move || unpack(&archive, &path)).await;
+            let unpacked = gantry_task::spawn_blocking(move || unpack(&archive, &path)).await;
             unpacked.map_err(|e| Error::Stream(format!("unpack the image: {e}")))?
         }
         (Form::Archive | Form::Folder, path) => {

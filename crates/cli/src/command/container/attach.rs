@@ -60,7 +60,7 @@ pub async fn attach(options: Options, name: &str, context: &Context) -> Result<(
     let query = Query::new().set("stream", 1).flag("stdin", stdin).set("stdout", 1).set("stderr", 1);
     let waiter = {
         let (client, id) = (client.clone(), id.clone());
-        tokio::spawn(async move { client.json::<WaitResponse>(Call::post(path(&id, "/wait"))).await })
+        gantry_task::spawn(async move { client.json::<WaitResponse>(Call::post(path(&id, "/wait"))).await })
     };
     let hijacked = client.hijack(Call::post(path(&id, "/attach")).query(query)).await?;
     let _signals = (options.sig_proxy && !tty).then(|| session::proxy_signals(client.clone(), id.clone()));

@@ -107,7 +107,7 @@ async fn copy_out(
     let ownership = arguments.archive;
     let bridge = SyncIoBridge::new(Box::pin(reader));
     let unpacked =
-        tokio::task::spawn_blocking(move || unpack(bridge, &name, contents_only, &target, ownership)).await;
+        gantry_task::spawn_blocking(move || unpack(bridge, &name, contents_only, &target, ownership)).await;
     let count = unpacked.map_err(|e| Error::Stream(e.to_string()))??;
     if !arguments.quiet {
         eprintln!("Successfully copied {} to {to}", crate::units::size(count as i64));
@@ -297,7 +297,7 @@ async fn copy_in(
     let (reader, writer) = tokio::io::duplex(256 * 1024);
     let follow = arguments.follow_link;
     let packing =
-        tokio::task::spawn_blocking(move || pack(SyncIoBridge::new(writer), &source, &name, follow));
+        gantry_task::spawn_blocking(move || pack(SyncIoBridge::new(writer), &source, &name, follow));
     let sent = context.client.act(call.stream(reader, "application/x-tar")).await;
     let packed = packing.await.map_err(|e| Error::Stream(e.to_string()))?;
     sent?;

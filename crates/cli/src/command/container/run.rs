@@ -104,7 +104,7 @@ pub async fn wait(id: &str, removed: bool, context: &Context) -> Result<JoinHand
     let call = Call::post(path(id, "/wait")).query(Query::new().set("condition", condition));
     // The head of the answer says that the daemon is watching. The body comes with the exit.
     let response = context.client.send(call).await?;
-    Ok(tokio::spawn(async move {
+    Ok(gantry_task::spawn(async move {
         let act = "wait for the container".to_owned();
         let body = response
             .into_body()

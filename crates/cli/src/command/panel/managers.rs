@@ -44,7 +44,7 @@ impl Managers {
             return;
         }
         let managers = Arc::clone(self);
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             tokio::time::sleep(LOOK).await;
             while !is_refused(timeout(PATIENCE, managers.learn()).await) {
                 tokio::time::sleep(LOOK).await;

@@ -44,7 +44,7 @@ pub async fn log_in(provider: &str, context: &Context) -> Result<()> {
     );
     let _page = panel::open(url);
     let (found, mut returns) = mpsc::channel(1);
-    tokio::spawn(listen(listener, state.to_owned(), found.clone()));
+    gantry_task::spawn(listen(listener, state.to_owned(), found.clone()));
     read_pasted(state.to_owned(), found);
     let back = tokio::time::timeout(PATIENCE, returns.recv()).await.ok().flatten();
     let back =
@@ -71,7 +71,7 @@ fn parameters(address: &str, state: &str) -> Option<Parameters> {
 async fn listen(listener: TcpListener, state: String, found: mpsc::Sender<Parameters>) {
     while let Ok((browser, _)) = listener.accept().await {
         let (state, found) = (state.clone(), found.clone());
-        tokio::spawn(async move { found.send(answer(browser, &state).await?).await.ok() });
+        gantry_task::spawn(async move { found.send(answer(browser, &state).await?).await.ok() });
     }
 }
 

@@ -10,7 +10,7 @@ use tokio::io::{AsyncWriteExt, copy, split, stdin};
 /// Copies in both directions until the daemon closes the connection.
 pub async fn run(context: &Context) -> Result<()> {
     let (mut from_daemon, mut to_daemon) = split(connect(context.client.host()).await?);
-    tokio::spawn(async move {
+    gantry_task::spawn(async move {
         // If the daemon no longer reads, its answer or its silence tells the client.
         let _ = copy(&mut stdin(), &mut to_daemon).await;
         let _ = to_daemon.shutdown().await;

@@ -47,7 +47,7 @@ pub(super) async fn send(archive: mpsc::Receiver<io::Result<Bytes>>, session: Se
         }
         top.ok_or_else(|| unreadable(io::ErrorKind::UnexpectedEof.into()))
     };
-    tokio::task::spawn_blocking(sending).await.map_err(|_| cancelled())?
+    gantry_task::spawn_blocking(sending).await.map_err(|_| cancelled())?
 }
 
 fn cancelled() -> gantry_builder::Error {

@@ -110,7 +110,7 @@ impl Files {
             }
             Ok(Files { context: unpack(&builder, archives)?, contexts, caches: BTreeMap::new() })
         };
-        let received = tokio::task::spawn_blocking(receive).await;
+        let received = gantry_task::spawn_blocking(receive).await;
         let received = received.map_err(|_| ApiError::internal("unpacking the context was interrupted"))?;
         received.map_err(|error: Error| ApiError::bad_request(error.whole()))
     }

@@ -94,7 +94,7 @@ impl Drop for Call {
         // One that has ended removes itself.
         if !self.is_over {
             let (engine, id) = (self.engine.clone(), std::mem::take(&mut self.id));
-            tokio::spawn(async move { remove(&engine, &id).await });
+            gantry_task::spawn(async move { remove(&engine, &id).await });
         }
     }
 }
@@ -179,7 +179,7 @@ impl Output {
     /// can't make the call longer than it may be.
     fn stream(mut self, begun: Bytes, checks_exit: bool) -> Body {
         let (sender, pieces) = mpsc::channel::<io::Result<Frame<Bytes>>>(PIECES);
-        tokio::spawn(async move {
+        gantry_task::spawn(async move {
             let passed = tokio::select! {
                 passed = self.pass(&sender, begun, checks_exit) => passed,
                 // Nobody wants the rest.
@@ -255,7 +255,7 @@ pub async fn answer(shared: Arc<Shared>, caller: Caller, request: Request<Incomi
         Err(_) => return refuse(StatusCode::GATEWAY_TIMEOUT, "took too long to start"),
     };
     let input = call.attachment.input.take();
-    let feeding = tokio::spawn(async move {
+    let feeding = gantry_task::spawn(async move {
         if let Some(input) = input {
             // A program need not read all that it gets.
             drop(feed(input, variables, body).await);

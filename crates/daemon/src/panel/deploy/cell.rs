@@ -37,9 +37,9 @@ impl Cell {
         // Without capabilities, even its owner can't write there.
         std::fs::set_permissions(folder.path(), Permissions::from_mode(0o500))?;
         let (daemon, actor) = (Arc::clone(daemon), actor.clone());
-        let server = tokio::spawn(async move {
+        let server = gantry_task::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(carry(Arc::clone(&daemon), actor.clone(), client));
+                gantry_task::spawn(carry(Arc::clone(&daemon), actor.clone(), client));
             }
         });
         Ok(Self { folder, _server: AbortOnDropHandle::new(server) })

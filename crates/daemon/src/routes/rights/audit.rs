@@ -41,7 +41,7 @@ pub async fn read(daemon: Shared, call: Call, uri: Uri) -> Reply {
             && FILTERS.iter().zip(fields).all(|(key, value)| filters.exact(key, value))
     };
     let log = Arc::clone(&daemon.rights.audit);
-    let lines = tokio::task::spawn_blocking(move || log.read(since, most, wanted))
+    let lines = gantry_task::spawn_blocking(move || log.read(since, most, wanted))
         .await
         .map_err(std::io::Error::other)
         .flatten();

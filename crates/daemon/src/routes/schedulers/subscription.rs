@@ -50,7 +50,7 @@ pub(super) async fn open(daemon: Arc<Daemon>, wish: Wish) -> Reply {
     let name =
         getrandom::u64().map_err(|error| ApiError::internal(format!("draw an id for offers: {error}")))?;
     let begun =
-        tokio::task::spawn_blocking(move || Session::new(wish, format!("{name:016x}"), state, now)).await;
+        gantry_task::spawn_blocking(move || Session::new(wish, format!("{name:016x}"), state, now)).await;
     let (session, first) =
         begun.map_err(|error| ApiError::internal(format!("list the tasks of {scheduler}: {error}")))?;
     let session = Arc::new(Lock::new(session));
@@ -91,7 +91,7 @@ impl Subscription {
         }
         let mut session = Arc::clone(&self.session).lock_owned().await;
         let (state, now) = (cluster.known_state().ok_or("this node is no manager any more")?, cluster.now());
-        let events = tokio::task::spawn_blocking(move || session.advance(&state, now)).await;
+        let events = gantry_task::spawn_blocking(move || session.advance(&state, now)).await;
         Ok(events
             .map_err(|error| format!("work out the offers: {error}"))?
             .iter()

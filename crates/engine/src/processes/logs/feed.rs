@@ -45,7 +45,7 @@ impl Feed {
         let present = first.file.try_clone().ok()?;
         let (sender, files) = mpsc::channel(WAITING);
         let behind = Arc::new(AtomicU64::new(0));
-        tokio::spawn(collect(stream, present, sender, Arc::clone(&behind)));
+        gantry_task::spawn(collect(stream, present, sender, Arc::clone(&behind)));
         Some((Feed { files, behind }, first))
     }
 

@@ -1,0 +1,71 @@
+//! Spawns Tokio tasks with their types erased.
+//!
+//! Tokio's task implementation is generic over the future or closure, so rustc compiles it again for every call of
+//! `tokio::spawn` and `spawn_blocking`: up to four copies each, which were a fifth of the daemon's code. With these
+//! functions it is compiled once per output type, for the price of an allocation per task.
+
+use std::any::Any;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tokio::task::{JoinError, JoinHandle};
+
+type Erased = Box<dyn Any + Send>;
+
+/// Erases the type of a future, for `TaskTracker::spawn`, `JoinSet::spawn` and similar methods.
+pub fn boxed<T>(future: impl Future<Output = T> + Send + 'static) -> Pin<Box<dyn Future<Output = T> + Send>> {
+    Box::pin(future)
+}
+
+/// Like [`tokio::spawn`].
+///
+/// # Panics
+///
+/// Panics outside a Tokio runtime.
+pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    tokio::spawn(boxed(future))
+}
+
+/// Like [`tokio::task::spawn_blocking`]: the work starts at once, and continues if the returned future is dropped.
+///
+/// # Panics
+///
+/// Panics outside a Tokio runtime.
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
+    Blocking(spawn_erased(Box::new(move || Box::new(work()))), PhantomData)
+}
+
+fn spawn_erased(work: Box<dyn FnOnce() -> Erased + Send>) -> JoinHandle<Erased> {
+    tokio::task::spawn_blocking(work)
+}
+
+/// The result of [`spawn_blocking`]. It fails if the work panics, or if the runtime shuts down before it starts.
+#[derive(Debug)]
+pub struct Blocking<T>(JoinHandle<Erased>, PhantomData<fn() -> T>);
+
+impl<T: 'static> Future for Blocking<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let downcast = |output: Erased| *output.downcast().expect("the output has the type that was spawned");
+        Pin::new(&mut self.0).poll(context).map_ok(downcast)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn blocking_work_returns_its_value_or_its_panic() {
+        assert_eq!(spawn_blocking(|| "done".to_owned()).await.unwrap(), "done");
+        assert!(spawn_blocking::<()>(|| panic!("on purpose")).await.unwrap_err().is_panic());
+    }
+
+    #[tokio::test]
+    async fn blocking_work_runs_without_being_awaited() {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        drop(spawn_blocking(move || sender.send(7)));
+        assert_eq!(receiver.await, Ok(7));
+    }
+}
