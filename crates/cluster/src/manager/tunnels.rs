@@ -24,6 +24,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// How long a node may take to call.
 const ARRIVAL: Duration = Duration::from_secs(10);
+/// How often an unanswered invitation is sent again. It is lost if the node replaces its session at that moment.
+const RESEND_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The invitations that no node has answered yet, by the tunnel's name.
 #[derive(Default)]
@@ -69,8 +71,21 @@ impl Manager {
         let own = own.ok_or_else(Error::not_manager)?;
         let manager = KnownManager { node_id: own.node_id.to_string(), addr: own.addr };
         let (node_id, tunnel) = (node.to_string(), tunnel.to_owned());
-        self.send_invitation(Invitation { node_id, tunnel, manager: Some(manager) }).await?;
-        match tokio::time::timeout(ARRIVAL, arrival).await {
+        let invitation = Invitation { node_id, tunnel, manager: Some(manager) };
+        self.send_invitation(invitation.clone()).await?;
+        let resend = async {
+            loop {
+                tokio::time::sleep(RESEND_INTERVAL).await;
+                if let Err(error) = self.send_invitation(invitation.clone()).await {
+                    tracing::debug!(%node, %error, "send an invitation again");
+                }
+            }
+        };
+        let arrived = tokio::select! {
+            arrived = tokio::time::timeout(ARRIVAL, arrival) => arrived,
+            never = resend => never,
+        };
+        match arrived {
             Ok(Ok(stream)) => Ok(stream),
             _ => Err(Error::unavailable(format!("node {node} does not connect to this manager"))),
         }
