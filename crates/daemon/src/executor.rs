@@ -33,6 +33,7 @@ use gantry_cluster::executor::{
     TaskController, TaskError, async_trait,
 };
 use gantry_engine::{ContainerView, CreateRequest, Engine, RemoveOptions, StdStream};
+use gantry_model::container::ContainerStatus;
 use gantry_model::error::chain;
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
@@ -242,10 +243,15 @@ impl Executor for NodeExecutor {
     }
 
     async fn logs(&self, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError> {
-        match container_logs(&self.engine, task, options).await {
-            Err(_) if task.work.is_some() => self.run_logs.read(task, options).await,
-            logs => logs,
+        let logs = container_logs(&self.engine, task, options).await;
+        // A removal that began before the files were opened makes the log look empty. The copy is complete by then.
+        let is_present = || {
+            find(&self.engine, &task.id).is_some_and(|view| view.state.status != ContainerStatus::Removing)
+        };
+        if task.work.is_some() && !(logs.is_ok() && is_present()) {
+            return self.run_logs.read(task, options).await;
         }
+        logs
     }
 
     async fn logged_runs(&self) -> Vec<RunId> {
