@@ -58,8 +58,8 @@ fn the_rule_for_the_nights_holds_in_all_zones_and_forms() {
          2:30 America/St_Johns       | 2027-03-13T12:00Z | 14 03:00:00 NDT
          1:45 Australia/Lord_Howe    | 2027-04-03T02:00Z | 04 01:45:00 +11, 05 01:45:00 +1030
          CRON_TZ=Asia/Kolkata @daily | 2027-01-01T18:29Z | 02 00:00:00 IST
-         daily America/Havana        | 2027-03-13T12:00Z | 14 01:00, 15 00:00
-         daily America/Havana        | 2027-11-06T12:00Z | 07 00:00:00 CDT, 08 00:00
+         daily America/Havana        | 2024-03-09T12:00Z | 10 01:00, 11 00:00
+         daily America/Havana        | 2024-11-02T12:00Z | 03 00:00:00 CDT, 04 00:00
          23:30 America/Santiago      | 2027-04-03T12:00Z | 03 23:30:00 -03, 04 23:30:00 -04
          12:00 Pacific/Apia          | 2011-12-29T12:00Z | 29 12:00, 31 00:00, 31 12:00",
     );
