@@ -1,4 +1,4 @@
-//! Helpers that the suites with three nodes share: the image in the cluster's registry, waiting for services,
+//! Helpers that the tests with three nodes share: the image in the cluster's registry, waiting for services,
 //! counting the tasks that answer.
 
 use crate::nodes::{IMAGE, Nodes};
@@ -10,8 +10,8 @@ use std::time::Duration;
 pub const SOON: Duration = Duration::from_secs(30);
 
 /// Starts a cluster with the sample image in its registry, under the name that [`image`] returns.
-pub fn up_with_image(name: &str, count: usize) -> Nodes {
-    with_image(Nodes::up(name, count))
+pub fn up_with_image(count: usize) -> Nodes {
+    with_image(Nodes::up(count))
 }
 
 /// Pushes the sample image to the registry of a cluster.

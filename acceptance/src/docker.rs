@@ -32,7 +32,7 @@ impl Docker {
     /// The client of the daemon at this socket. `config` is its own directory for credentials.
     pub fn new(socket: &Path, config: &Path) -> Self {
         Self {
-            program: PathBuf::from(executable()),
+            program: executable(),
             socket: socket.to_owned(),
             config: config.to_owned(),
             variables: Vec::new(),
@@ -189,9 +189,9 @@ impl Docker {
     }
 }
 
-/// The newest docker client on the machine: one that was installed by hand comes before Debian's.
-pub fn executable() -> &'static str {
-    if Path::new("/usr/local/bin/docker").exists() { "/usr/local/bin/docker" } else { "docker" }
+/// The stock docker client. It does not depend on what the machine has installed.
+pub fn executable() -> PathBuf {
+    crate::forky::unpacked("docker-cli", &["docker-cli"]).join("usr/bin/docker")
 }
 
 /// The result of a finished command.

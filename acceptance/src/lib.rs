@@ -1,9 +1,5 @@
-//! Code that the whole-system tests share: suites that clean up after themselves, the stock docker client,
-//! sample images.
-//!
-//! A suite is one executable. It starts its nodes once and removes everything at the end, even if a case
-//! fails. Before each case it resets the nodes to their initial state ([`restore`]), so a case relies on the
-//! nodes but never on another case.
+//! The harness of the system tests, the demo and the benchmarks: clusters in network namespaces, the stock
+//! Docker client, sample images and third-party programs.
 
 pub mod bench;
 pub mod certificates;
@@ -11,16 +7,17 @@ pub mod cluster;
 pub mod demo;
 pub mod docker;
 pub mod etcd;
+pub mod fixtures;
+pub mod forky;
 pub mod guest;
 pub mod http;
 pub mod image;
 pub mod layout;
+mod lease;
 pub mod machine;
 pub mod made_registry;
-pub mod newest;
 pub mod nodes;
 pub mod object_store;
-pub mod packages;
 pub mod pen;
 pub mod players;
 pub mod plugin;
@@ -28,10 +25,14 @@ pub mod private_registry;
 pub mod programs;
 pub mod random;
 pub mod request;
-pub mod restore;
 pub mod service;
 pub mod suite;
 pub mod terminal;
 pub mod traffic;
 pub mod wait;
 pub mod witness;
+
+/// A path for a file that helps to debug a failed test. `cargo xtask test` empties the directory before a run.
+pub fn artifact(name: &str) -> std::path::PathBuf {
+    std::env::var_os("GANTRY_ARTIFACTS").map_or_else(std::env::temp_dir, Into::into).join(name)
+}

@@ -1,16 +1,15 @@
-//! The nodes of a suite: a playground with its own name, a docker client for each node, and a directory for
-//! files. All are removed on drop.
+//! The nodes of a test: a playground, a docker client for each node, and a temporary directory. All are
+//! removed on drop.
 
 use crate::docker::{Answer, Docker};
 use crate::etcd::Etcd;
 use crate::image::Image;
-use crate::restore::settings_of;
-use crate::{http, image, request, wait};
+use crate::lease::Lease;
+use crate::{image, request, wait};
 use gantry_cli::playground::{self, Node, Options, Playground};
 use gantry_linux::netns::NetNs;
 use gantry_model::error::chain;
-use serde_json::Value;
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Ref, RefCell};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output};
@@ -20,18 +19,24 @@ use std::time::Duration;
 pub const IMAGE: &str = "sample:1";
 
 /// How the nodes are to be started.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Setup {
-    name: String,
     count: usize,
     flags: Vec<String>,
     gantry: PathBuf,
+    folder: tempfile::TempDir,
 }
 
 impl Setup {
     /// `count` nodes of the current build. Two or more form a cluster.
-    pub fn new(name: &str, count: usize) -> Self {
-        Self { name: name_here(name), count, flags: flags(), gantry: gantry() }
+    pub fn new(count: usize) -> Self {
+        let folder = tempfile::tempdir().unwrap_or_else(|e| panic!("create a temporary directory: {e}"));
+        Self { count, flags: flags(), gantry: gantry(), folder }
+    }
+
+    /// The same as [`Nodes::path`], for files that the daemons read when they start.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
     }
 
     /// Adds flags for the daemons.
@@ -47,55 +52,47 @@ impl Setup {
         Self { gantry, ..self }
     }
 
-    /// Starts the nodes. First removes what an earlier, killed run has left behind.
+    /// Starts the nodes.
     pub fn up(self) -> Nodes {
-        let Self { name, count, flags: mut daemon_flags, gantry } = self;
-        playground::down(&name).unwrap_or_else(|e| panic!("take down what is left of {name}: {e}"));
-        let folder = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder for the suite: {e}"));
-        // Suites must not use the host's own directories for certificates.
+        let Self { count, flags: mut daemon_flags, gantry, folder } = self;
+        let lease = Lease::acquire();
+        // Tests must not use the host's own directories for certificates.
         daemon_flags.push(format!("--certs-dir={}", certificates_in(folder.path()).display()));
-        let options = Options { name, nodes: count, gantry, daemon_flags };
+        let options = Options { name: lease.name.clone(), nodes: count, gantry, daemon_flags };
         let playground = playground::up(&options, &|line| println!("  {line}"))
             .unwrap_or_else(|e| panic!("bring up {count} nodes: {}", chain(&e)));
-        let clients: Vec<Docker> =
-            playground.nodes.iter().map(|n| Docker::new(&n.socket, folder.path())).collect();
-        let settings = (count > 1).then(|| settings_of(&clients[0]));
-        let on_etcd = count > 1 && std::env::var("GANTRY_STORE").is_ok_and(|store| store == "etcd");
-        let etcd = on_etcd.then(|| Etcd::start(&playground.outside.to_string(), &[]));
-        let playground = RefCell::new(playground);
-        let nodes = Nodes { playground, clients, folder, settings, harmed: Cell::new(false), etcd };
-        if let Some(etcd) = nodes.etcd() {
-            nodes.cli(1).ok(&format!("swarm store move {} {}", etcd.url(), etcd.access()));
-            println!("  the state is in {}", etcd.url());
-        }
-        nodes
+        let clients = playground.nodes.iter().map(|n| Docker::new(&n.socket, folder.path())).collect();
+        Nodes { etcd: None, _lease: lease, playground: RefCell::new(playground), clients, folder }
     }
 }
 
-/// The nodes of one suite.
+/// The nodes of one test.
 pub struct Nodes {
+    // Dropped in this order: etcd listens on an address of the playground, which uses the directory.
+    etcd: Option<Etcd>,
+    _lease: Lease,
     playground: RefCell<Playground>,
     clients: Vec<Docker>,
     folder: tempfile::TempDir,
-    settings: Option<Value>,
-    harmed: Cell<bool>,
-    etcd: Option<Etcd>,
 }
 
 impl Nodes {
     /// Starts `count` nodes of the current build. Two or more form a cluster.
-    pub fn up(name: &str, count: usize) -> Self {
-        Setup::new(name, count).up()
+    pub fn up(count: usize) -> Self {
+        Setup::new(count).up()
     }
 
-    /// The etcd that has the cluster's state. `GANTRY_STORE=etcd` gives one to the cluster of any suite.
+    /// Starts an etcd and moves the cluster's state there.
+    #[must_use]
+    pub fn on_etcd(self) -> Self {
+        let etcd = Etcd::start(&self.outside_address().to_string(), &[]);
+        self.cli(1).ok(&format!("swarm store move {} {}", etcd.url(), etcd.access()));
+        Self { etcd: Some(etcd), ..self }
+    }
+
+    /// The etcd that has the cluster's state, after [`Nodes::on_etcd`].
     pub fn etcd(&self) -> Option<&Etcd> {
         self.etcd.as_ref()
-    }
-
-    /// The cluster's initial settings.
-    pub(crate) fn settings(&self) -> Option<&Value> {
-        self.settings.as_ref()
     }
 
     /// The docker client of node `number`, counted from 1.
@@ -115,27 +112,7 @@ impl Nodes {
 
     /// The playground itself, for cases that cause faults.
     pub fn playground(&self) -> Ref<'_, Playground> {
-        self.harmed.set(true);
         self.playground.borrow()
-    }
-
-    /// Restores all links and paths between the nodes, and starts the daemons that do not run.
-    pub(crate) fn end_faults(&self) {
-        let count = self.clients.len();
-        if self.harmed.take() {
-            let playground = self.playground.borrow();
-            for one in 1..=count {
-                let healed = playground.set_link(one, true);
-                let healed =
-                    (one + 1..=count).fold(healed, |so_far, other| so_far.and(playground.heal(one, other)));
-                healed.unwrap_or_else(|e| panic!("heal the paths of node {one}: {}", chain(&e)));
-            }
-        }
-        for (number, docker) in (1..).zip(&self.clients) {
-            if http::try_request(docker.socket(), "GET", "/_ping", "text/plain", b"").is_none() {
-                self.start_daemon(number);
-            }
-        }
     }
 
     fn node(&self, number: usize) -> Node {
@@ -173,7 +150,7 @@ impl Nodes {
         "eth0"
     }
 
-    /// A path in the suite's directory.
+    /// A path in the test's temporary directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
@@ -320,21 +297,6 @@ impl Nodes {
     }
 }
 
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        let name = self.playground.borrow().name.clone();
-        if std::thread::panicking() || std::env::var_os("GANTRY_KEEP").is_some() {
-            keep_logs(&self.playground.borrow());
-        }
-        if std::env::var_os("GANTRY_KEEP").is_some() {
-            return;
-        }
-        if let Err(error) = playground::down(&name) {
-            eprintln!("take down playground {name}: {}", chain(&error));
-        }
-    }
-}
-
 /// Like [`Nodes::in_container_of`], but callable from any thread, and a failure is returned.
 pub fn client_of(pid: i64, args: &[&str]) -> Answer {
     let pid = u32::try_from(pid).unwrap_or_else(|_| panic!("no process id: {pid}"));
@@ -343,25 +305,8 @@ pub fn client_of(pid: i64, args: &[&str]) -> Answer {
     answer(output.unwrap_or_else(|e| panic!("start {args:?}: {e}")))
 }
 
-fn keep_logs(playground: &Playground) {
-    for node in &playground.nodes {
-        let copy = std::env::temp_dir().join(format!("gantry-{}-{}.log", playground.name, node.hostname));
-        if std::fs::copy(&node.log, &copy).is_ok() {
-            eprintln!("log of {}: {}", node.hostname, copy.display());
-        }
-    }
-}
-
 fn certificates_in(folder: &Path) -> PathBuf {
     folder.join("certs.d")
-}
-
-/// The playground's name. `GANTRY_SUITE_TAG`, a few letters, lets suites of several checkouts run side by
-/// side.
-fn name_here(name: &str) -> String {
-    let tag = std::env::var("GANTRY_SUITE_TAG").unwrap_or_default();
-    let room = playground::LONGEST_NAME.saturating_sub(tag.len());
-    format!("{}{tag}", &name[..name.len().min(room)])
 }
 
 /// Additional flags for every daemon: `GANTRY_DAEMON_FLAGS`, split at spaces.

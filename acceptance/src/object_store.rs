@@ -1,9 +1,8 @@
 //! An object store: MinIO from conda-forge, on loopback of the first node. Unlike moto, it verifies signatures.
 
 use crate::nodes::{Nodes, gantry};
-use crate::packages::{download, once};
 use crate::programs::Programs;
-use crate::wait;
+use crate::{fixtures, wait};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -55,9 +54,9 @@ fn start(nodes: &Nodes, mut command: Command, log: &Path, ready: &str) -> Progra
 }
 
 impl ObjectStore {
-    /// Starts it on port 9000. The program is kept below `downloads`.
-    pub fn start(nodes: &Nodes, downloads: &str, way: Way) -> Self {
-        let program = once(downloads, PACKAGE, |half| download(half, &[PACKAGE])).join("bin/minio");
+    /// Starts it on port 9000. The test must require [`fixtures::micromamba`].
+    pub fn start(nodes: &Nodes, way: Way) -> Self {
+        let program = fixtures::conda(&[PACKAGE]).join("bin/minio");
         let folder = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder: {e}"));
         let (objects, certificates) = (folder.path().join("objects"), folder.path().join("certificates"));
         for path in [&objects.join(BUCKET), &certificates] {

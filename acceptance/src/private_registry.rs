@@ -80,7 +80,7 @@ impl Drop for PrivateRegistry {
     fn drop(&mut self) {
         let _gone = self.child.kill();
         let _ended = self.child.wait();
-        // The next case that starts a registry creates a new authority.
+        // The next registry on these nodes has a new authority.
         let _ = std::fs::remove_dir_all(&self.trusted);
     }
 }

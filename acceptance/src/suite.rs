@@ -1,119 +1,141 @@
-//! A suite: cases that share a fixture. The fixture is created once, reset before each case, and removed at
-//! the end, even if a case fails.
+//! Registration of system tests with libtest-mimic.
 //!
-//! A case relies on the fixture and never on another case, so any case can run first. `GANTRY_ORDER` tests
-//! this: `reversed` runs the last case first, and a number shuffles the cases, always in the same way.
+//! cargo-nextest runs each test in its own process, and each test creates its own fixture. Tags at the end of
+//! a test's name select its settings in `.config/nextest.toml`:
+//!
+//! | tag | meaning |
+//! |---|---|
+//! | `[full]` | runs only in `cargo xtask test --full` |
+//! | `[serial]` | no other test runs at the same time |
+//! | `[skipped: REASON]` | this machine lacks a [`Requirement`], so the test is listed as ignored |
 
-use crate::random::Random;
-use std::any::Any;
-use std::io::Write;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use libtest_mimic::{Arguments, Trial};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
 
-/// One case: its name, which says what it shows, and its code.
-pub type Case<F> = (&'static str, fn(&F));
+/// Checks that this machine can run a test. The error is the reason for skipping it.
+///
+/// It is evaluated when tests are listed, because nextest cannot skip a test that has already started.
+pub type Requirement = fn() -> Result<(), &'static str>;
 
-/// What the cases of a suite run against.
-pub trait Fixture {
-    /// Removes what earlier cases created, and restores what they removed. Returns an error if only a new
-    /// fixture can help.
-    fn restore(&self) -> Result<(), String> {
-        Ok(())
+/// Turns a condition into the result of a [`Requirement`].
+pub fn require(condition: bool, reason: &'static str) -> Result<(), &'static str> {
+    if condition { Ok(()) } else { Err(reason) }
+}
+
+/// When and how a test runs. The default is the default tier, in parallel with other tests.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Tags {
+    /// The test runs only in the full tier.
+    pub full: bool,
+    /// The test runs alone.
+    pub serial: bool,
+    /// What the machine must provide.
+    pub requirement: Option<Requirement>,
+}
+
+/// A test that runs against a fixture of type `F`. It fails by panicking.
+pub struct Case<F> {
+    /// A sentence that states the behaviour under test.
+    pub name: &'static str,
+    run: fn(&F),
+    tags: Tags,
+}
+
+// A derive would require `F: Clone`.
+impl<F> Clone for Case<F> {
+    fn clone(&self) -> Self {
+        *self
     }
 }
 
-/// For cases that create all they need themselves.
-impl Fixture for () {}
+impl<F> Copy for Case<F> {}
 
-/// A reset that takes longer than this is reported.
-const UNNOTICED: Duration = Duration::from_secs(1);
+/// Creates a test of the default tier.
+pub const fn case<F>(name: &'static str, run: fn(&F)) -> Case<F> {
+    Case { name, run, tags: Tags { full: false, serial: false, requirement: None } }
+}
 
-/// Runs the cases whose name contains one of the arguments, or all if there are none. Prints the results in
-/// the format of cargo's own test runner.
-pub fn run<F: Fixture>(title: &str, make: impl Fn() -> F, cases: &[Case<F>]) -> ExitCode {
-    let chosen = in_order(chosen(title, cases));
-    println!("\nrunning {} tests of {title}", chosen.len());
-    if chosen.is_empty() {
-        return ExitCode::SUCCESS;
+/// Creates a test that runs only in the full tier.
+pub const fn full<F>(name: &'static str, run: fn(&F)) -> Case<F> {
+    case(name, run).in_full_tier()
+}
+
+impl<F> Case<F> {
+    /// Moves the test to the full tier.
+    #[must_use]
+    pub const fn in_full_tier(mut self) -> Self {
+        self.tags.full = true;
+        self
     }
-    // Prints a failed assertion without a backtrace, which would only show how the runner called the case.
-    std::panic::set_hook(Box::new(|info| eprintln!("  {info}")));
-    let mut fixture = None;
-    let mut failed = Vec::new();
-    for (at, (name, case)) in chosen.iter().enumerate() {
-        let fixture = match restored(fixture.take(), &make) {
-            Ok(restored) => fixture.insert(restored),
-            Err(panic) => {
-                println!("test {name} ... FAILED to bring up what it needs");
-                note_failure(title, "what it needs did not come up", panic.as_ref());
-                failed.extend(chosen[at..].iter().map(|(name, _)| *name));
-                break;
-            }
-        };
-        let start = Instant::now();
-        let outcome = catch_unwind(AssertUnwindSafe(|| case(fixture)));
-        let word = if outcome.is_ok() { "ok" } else { "FAILED" };
-        println!("test {name} ... {word} ({:.1} s)", start.elapsed().as_secs_f64());
-        if let Err(panic) = outcome {
-            note_failure(title, name, panic.as_ref());
-            failed.push(*name);
+
+    /// Runs the test alone. Use this for tests that measure a rate or starve other processes.
+    #[must_use]
+    pub const fn serial(mut self) -> Self {
+        self.tags.serial = true;
+        self
+    }
+
+    /// Skips the test on machines that do not meet the requirement.
+    #[must_use]
+    pub const fn requires(mut self, requirement: Requirement) -> Self {
+        self.tags.requirement = Some(requirement);
+        self
+    }
+}
+
+/// The tests of an executable.
+pub struct Suite {
+    arguments: Arguments,
+    trials: Vec<Trial>,
+}
+
+impl Suite {
+    /// Reads libtest's command line.
+    pub fn from_args() -> Self {
+        Self { arguments: Arguments::from_args(), trials: Vec::new() }
+    }
+
+    /// Adds tests named `AREA::NAME`. Each gets a new fixture, which is dropped even if the test fails.
+    pub fn add<F: 'static>(&mut self, area: &str, fixture: fn() -> F, cases: &[&[Case<F>]]) {
+        self.add_with(area, fixture, cases, |case| case);
+    }
+
+    /// Like [`Suite::add`], but applies `tag` to each test, for example [`Case::in_full_tier`].
+    pub fn add_with<F: 'static>(
+        &mut self,
+        area: &str,
+        fixture: fn() -> F,
+        cases: &[&[Case<F>]],
+        tag: fn(Case<F>) -> Case<F>,
+    ) {
+        for Case { name, run, tags } in cases.iter().copied().flatten().copied().map(tag) {
+            self.push(format!("{area}::{name}"), tags, move || run(&fixture()));
         }
     }
-    drop(fixture);
-    for name in &failed {
-        println!("failed: {name}");
-    }
-    println!("\n{} passed, {} failed", chosen.len() - failed.len(), failed.len());
-    if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
 
-/// Adds a line to the file that `GANTRY_FAILURES` names. xtask prints it at the end, because CI cuts the middle of a long output.
-fn note_failure(title: &str, name: &str, panic: &dyn Any) {
-    let Some(path) = std::env::var_os("GANTRY_FAILURES") else { return };
-    let said = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-    let said: String = said.unwrap_or_default().replace('\n', " | ").chars().take(700).collect();
-    let file = std::fs::File::options().create(true).append(true).open(path);
-    if let Err(error) = file.and_then(|mut file| writeln!(file, "{title}: {name}: {said}")) {
-        eprintln!("  note the failure: {error}");
-    }
-}
-
-fn chosen<F>(title: &str, cases: &[Case<F>]) -> Vec<Case<F>> {
-    let wanted: Vec<String> = std::env::args().skip(1).filter(|a| !a.starts_with("--")).collect();
-    let is_wanted = |name: &str| {
-        wanted.is_empty() || wanted.iter().any(|w| name.contains(w.as_str()) || title.contains(w.as_str()))
-    };
-    cases.iter().filter(|(name, _)| is_wanted(name)).copied().collect()
-}
-
-fn in_order<F>(mut cases: Vec<Case<F>>) -> Vec<Case<F>> {
-    let Ok(order) = std::env::var("GANTRY_ORDER") else { return cases };
-    match (order.as_str(), order.parse()) {
-        ("reversed", _) => cases.reverse(),
-        (_, Ok(seed)) => Random::new(seed).shuffle(&mut cases),
-        _ => panic!("GANTRY_ORDER is {order:?}: neither \"reversed\" nor a number"),
-    }
-    cases
-}
-
-/// Returns a fixture in the state that every case expects: the existing one after a reset, or a new one.
-/// The error is the panic with which a new one failed.
-fn restored<F: Fixture>(fixture: Option<F>, make: &impl Fn() -> F) -> std::thread::Result<F> {
-    if let Some(fixture) = fixture {
-        let start = Instant::now();
-        let outcome = catch_unwind(AssertUnwindSafe(|| fixture.restore()));
-        let took = start.elapsed();
-        match outcome {
-            Ok(Ok(())) => {
-                if took > UNNOTICED {
-                    println!("  put right within {:.1} s", took.as_secs_f64());
-                }
-                return Ok(fixture);
-            }
-            Ok(Err(why)) => println!("  begins anew: {why}"),
-            Err(_) => println!("  begins anew"),
+    /// Adds a single test.
+    pub fn push(&mut self, mut name: String, tags: Tags, run: impl FnOnce() + Send + 'static) {
+        // nextest starts a process per test, which should not evaluate the requirements of all the others.
+        let exact = self.arguments.filter.as_ref().filter(|_| self.arguments.exact);
+        if exact.is_some_and(|wanted| !wanted.starts_with(&name)) {
+            return;
         }
+        name.push_str(if tags.full { " [full]" } else { "" });
+        name.push_str(if tags.serial { " [serial]" } else { "" });
+        let skipped = tags.requirement.and_then(|requirement| requirement().err());
+        if let Some(reason) = skipped {
+            name.push_str(&format!(" [skipped: {reason}]"));
+        }
+        assert!(self.trials.iter().all(|trial| trial.name() != name), "two tests are named {name:?}");
+        let trial = Trial::test(name, || {
+            run();
+            Ok(())
+        });
+        self.trials.push(trial.with_ignored_flag(skipped.is_some()));
     }
-    catch_unwind(AssertUnwindSafe(make))
+
+    /// Lists or runs the tests, as the command line asks.
+    pub fn run(self) -> ExitCode {
+        libtest_mimic::run(&self.arguments, self.trials).exit_code()
+    }
 }

@@ -1,13 +1,17 @@
-//! Waiting for conditions, always with a time limit.
+//! Waiting for conditions and commands, always with a timeout.
 
 use std::process::{Child, Command, Output};
 use std::time::{Duration, Instant};
 
-/// Time limit for a command that is expected to exit.
+/// Timeout for a command that is expected to exit.
 pub const LONGEST: Duration = Duration::from_secs(5 * 60);
 
-/// Runs a command until it exits and returns its output. A command that hangs fails only its own case, not
-/// the whole run.
+/// Bounds of the interval between polls. It grows because many conditions start a client process, and these
+/// would otherwise take the CPU from the daemons that they wait for.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs a command until it exits and returns its output. Kills it after [`LONGEST`].
 pub fn output(command: &mut Command) -> std::io::Result<Output> {
     gantry_linux::process::output_within(command, LONGEST)
 }
@@ -17,14 +21,28 @@ pub fn finish(child: &mut Child) -> std::io::Result<Output> {
     gantry_linux::process::finish_within(child, LONGEST)
 }
 
-/// Calls `ask` until it returns `Ok`. Panics with the last `Err` when the time limit has passed.
+/// Runs a command and returns its trimmed standard output. Panics unless it succeeds.
+pub fn stdout(command: &mut Command) -> String {
+    stdout_within(command, LONGEST)
+}
+
+/// Like [`stdout`], with another timeout.
+pub fn stdout_within(command: &mut Command, timeout: Duration) -> String {
+    let output = gantry_linux::process::output_within(command, timeout);
+    let output = output.unwrap_or_else(|e| panic!("run {command:?}: {e}"));
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
+}
+
+/// Calls `ask` until it returns `Ok`. Panics with the last `Err` when the timeout has passed.
+#[track_caller]
 pub fn until<T>(what: &str, limit: Duration, mut ask: impl FnMut() -> Result<T, String>) -> T {
     let start = Instant::now();
     loop {
         match ask() {
             Ok(value) => return value,
             Err(why) if start.elapsed() > limit => panic!("{what}: not within {limit:?}: {why}"),
-            Err(_) => std::thread::sleep(Duration::from_millis(50)),
+            Err(_) => std::thread::sleep((start.elapsed() / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)),
         }
     }
 }

@@ -5,9 +5,11 @@ use crate::{Outcome, build, cargo, root, run};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The last commit with the previous file formats: containers are stored in the format of Docker's API, and
-/// addresses belong to one family.
-const COMMIT: &str = "9637184";
+/// The oldest commit from which a running cluster must be able to upgrade.
+const COMMIT: &str = "1108bca9";
+
+/// That build is made once and never debugged.
+const QUICK: [(&str, &str); 2] = [("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "false")];
 
 /// Path of its `gantry`, with `gantry-runtime` in the same directory. Returns the one that `GANTRY_BEFORE`
 /// names, or builds one.
@@ -31,7 +33,7 @@ fn make(folder: &std::path::Path) -> Outcome {
     // This fails in a shallow clone, which lacks the commit.
     run(Command::new("git").args(["archive", COMMIT, "--output"]).arg(&archive).current_dir(root()))?;
     run(Command::new("tar").arg("-x").arg("-f").arg(&archive).arg("-C").arg(&source))?;
-    run(cargo().args(["xtask", "build"]).current_dir(&source).env("CARGO_TARGET_DIR", &target))?;
+    run(cargo().args(["xtask", "build"]).current_dir(&source).env("CARGO_TARGET_DIR", &target).envs(QUICK))?;
     // `gantry` is copied last, because its presence means that the build is complete.
     for name in ["gantry-runtime", "gantry"] {
         build::place(&target.join("dist/debug").join(name), &folder.join(name))?;

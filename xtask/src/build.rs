@@ -12,9 +12,9 @@ pub const TARGET: &str = "x86_64-unknown-linux-gnu";
 /// The cargo profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
-    /// For tests.
+    /// For tests and the demo.
     Dev,
-    /// For the demo and benchmarks.
+    /// For packages and benchmarks.
     Release,
 }
 
@@ -72,45 +72,51 @@ impl Built {
             .env("GANTRY", self.folder.join("gantry"))
             .env("GANTRY_RUNTIME", self.folder.join("gantry-runtime"))
             .env("GANTRY_SAMPLE_SERVER", self.folder.join("sample-server"))
-            .env("GANTRY_OCI_PROBE", self.folder.join("oci-probe"));
+            .env("GANTRY_OCI_PROBE", self.folder.join("oci-probe"))
+            .env("GANTRY_FIXTURES", target().join("fixtures"));
     }
 }
 
-/// Builds everything. The static executables come first, because they are small and thus report errors early.
+/// Builds everything that a node needs.
 pub fn all(profile: Profile) -> Result<Built, String> {
     let target = target();
     let folder = target.join(profile.folder());
     let static_folder = target.join(static_path(profile));
     let built = Built { folder: target.join("dist").join(profile.folder()) };
-    let release: &[&str] = if profile == Profile::Release { &["--release", "--locked"] } else { &[] };
     crate::panel::bundle()?;
-    static_executables(profile)?;
     let mut command = cargo();
     profile.set_flags(&mut command, &[]);
-    run(command.args(["build", "--workspace", "--bins"]).args(features_of_tests(profile)).args(release))?;
+    let (bins, flags): (&[&str], &[&str]) = match profile {
+        // Cargo unifies the features of everything that one command builds. With a test among the targets (this
+        // is the smallest), the executables get the same features as the tests, and no crate is compiled twice.
+        Profile::Dev => (&["gantry", "gantry-demo"], &["--test", "life"]),
+        Profile::Release => (&["gantry", "gantry-demo", "gantry-bench"], &["--release", "--locked"]),
+    };
+    command.args(["build", "--workspace"]).args(bins.iter().flat_map(|bin| ["--bin", bin])).args(flags);
+    // The largest crates are compiled one after the other, and the static build uses the CPUs that they leave idle.
+    let (main, statics) = std::thread::scope(|scope| {
+        let statics = scope.spawn(|| run(&mut with_low_priority(static_build(profile).arg("--quiet"))));
+        (run(&mut command), statics.join())
+    });
+    main.and(statics.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))?;
     // All executables are copied to one directory, because the daemon looks for gantry-runtime beside itself.
     // In cargo's own directory there would be a dynamically linked gantry-runtime beside gantry.
     std::fs::create_dir_all(&built.folder).map_err(|e| format!("make {}: {e}", built.folder.display()))?;
     for name in ["gantry-runtime", "sample-server", "oci-probe"] {
         place(&static_folder.join(name), &built.folder.join(name))?;
     }
-    for name in ["gantry", "gantry-demo", "gantry-bench"] {
+    for name in bins {
         place(&folder.join(name), &built.folder.join(name))?;
     }
     Ok(built)
 }
 
-/// Cargo combines the features of everything that one command builds. If the command includes a test, the
-/// executables get the same features as the tests, and no crate is compiled twice.
-fn features_of_tests(profile: Profile) -> &'static [&'static str] {
-    match profile {
-        Profile::Dev => &["--test", "gantry_cli"],
-        Profile::Release => &[],
-    }
-}
-
 /// Builds gantry-runtime and the programs of the tests' images.
 pub fn static_executables(profile: Profile) -> Outcome {
+    run(&mut static_build(profile))
+}
+
+fn static_build(profile: Profile) -> Command {
     let mut command = cargo();
     // Packed relative relocations and merged identical functions: each start then reads and relocates less.
     let flags = match profile {
@@ -127,7 +133,19 @@ pub fn static_executables(profile: Profile) -> Outcome {
         .arg("--target-dir")
         .arg(target().join("static"))
         .args(chosen);
-    run(&mut command)
+    command
+}
+
+fn with_low_priority(command: &Command) -> Command {
+    let mut nice = Command::new("nice");
+    nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args()).current_dir(root());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => nice.env(name, value),
+            None => nice.env_remove(name),
+        };
+    }
+    nice
 }
 
 /// The directory of the static executables for tests.
@@ -163,10 +181,13 @@ pub fn cargo_home() -> PathBuf {
     std::env::var_os("CARGO_HOME").map_or_else(usual, PathBuf::from)
 }
 
-/// Copies an executable and renames the copy into place, because a running executable cannot be overwritten.
+/// Links an executable into place, or copies it to another file system. The rename replaces it even while it runs.
 pub fn place(from: &std::path::Path, to: &std::path::Path) -> Outcome {
     let new = to.with_extension("new");
-    std::fs::copy(from, &new)
-        .and_then(|_| std::fs::rename(&new, to))
-        .map_err(|e| format!("copy {} to {}: {e}", from.display(), to.display()))
+    let _absent = std::fs::remove_file(&new);
+    let placed = std::fs::hard_link(from, &new).or_else(|_| std::fs::copy(from, &new).map(drop));
+    let placed = placed.and_then(|()| std::fs::rename(&new, to));
+    // rename(2) does nothing if both names are links to one file.
+    let _renamed = std::fs::remove_file(&new);
+    placed.map_err(|e| format!("copy {} to {}: {e}", from.display(), to.display()))
 }

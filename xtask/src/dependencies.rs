@@ -1,23 +1,8 @@
-//! Checks the workspace's dependencies: each is used, has a stated reason, and has a licence that allows us
-//! to ship it.
+//! Checks the workspace's dependencies: each is used and has a stated reason. cargo-deny checks their licenses.
 
 use crate::{build, cargo, printed, root};
 use std::fs;
 use std::path::Path;
-
-/// Licences of code that may be linked into our executables.
-const LICENCES: &[&str] = &[
-    "MIT",
-    "Apache-2.0",
-    "BSD-2-Clause",
-    "BSD-3-Clause",
-    "ISC",
-    "Zlib",
-    "Unicode-3.0",
-    "bzip2-1.0.6",
-    "0BSD",
-    "CC0-1.0",
-];
 
 /// Dependencies that are used only in generated code.
 const GENERATED: &[(&str, &str)] = &[("gantry-cluster", "prost"), ("gantry-cluster", "tonic-prost")];
@@ -34,14 +19,8 @@ pub fn check(broken: &mut Vec<String>) -> Result<(), String> {
     let metadata = metadata()?;
     let list = |value: &serde_json::Value| value.as_array().cloned().unwrap_or_default();
     let ours = list(&metadata["workspace_members"]);
-    let compiled: Vec<_> =
-        list(&metadata["resolve"]["nodes"]).iter().map(|node| node["id"].clone()).collect();
     for package in list(&metadata["packages"]) {
         let name = package["name"].as_str().unwrap_or_default();
-        let licence = package["license"].as_str().unwrap_or_default();
-        if compiled.contains(&package["id"]) && !is_allowed(licence) {
-            broken.push(format!("{name}: the licence {licence:?} is not among those that we may ship"));
-        }
         if ours.contains(&package["id"]) {
             let manifest = Path::new(package["manifest_path"].as_str().unwrap_or_default());
             let sources = sources(manifest.parent().unwrap_or(manifest))?;
@@ -56,14 +35,6 @@ pub fn check(broken: &mut Vec<String>) -> Result<(), String> {
         }
     }
     reasons(broken)
-}
-
-/// Whether the licences that we may ship satisfy an SPDX expression.
-fn is_allowed(expression: &str) -> bool {
-    let one = |licence: &str| LICENCES.contains(&licence.trim_matches(['(', ')', ' ']));
-    // Old manifests use `/` instead of `OR`.
-    let expression = expression.replace('/', " OR ");
-    !expression.is_empty() && expression.split(" AND ").all(|part| part.split(" OR ").any(one))
 }
 
 /// Whether the source code mentions a crate.
@@ -105,16 +76,6 @@ fn reasons(broken: &mut Vec<String>) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_licence_counts_by_one_of_its_choices_and_all_of_its_parts() {
-        for good in ["MIT", "MIT/Apache-2.0", "GPL-2.0 OR MIT", "(MIT OR Apache-2.0) AND Unicode-3.0"] {
-            assert!(is_allowed(good), "{good}");
-        }
-        for bad in ["", "GPL-2.0", "MIT AND GPL-2.0"] {
-            assert!(!is_allowed(bad), "{bad}");
-        }
-    }
 
     #[test]
     fn a_crate_is_named_by_its_whole_name() {

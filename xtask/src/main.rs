@@ -5,13 +5,13 @@ mod build;
 mod circles;
 mod dependencies;
 mod fuzz;
-mod limit;
 mod package;
 mod packages;
 mod panel;
 mod reproduce;
 mod rules;
 mod test;
+mod tools;
 mod vm;
 
 use std::path::{Path, PathBuf};
@@ -19,25 +19,28 @@ use std::process::{Command, ExitCode};
 
 const USAGE: &str = "cargo xtask COMMAND
 
-  check            format, clippy with warnings denied, rules of the crates (never writes)
-  build            gantry, gantry-runtime (static) and the sample server; --release
-  package          gantry.deb, gantry-docker.deb and gantry.tar.gz in target/dist/release/package; --debug: of the tests' build
-  reproduce        builds the packages here and in another folder, and compares them; --runtime: only gantry-runtime
-  build-runtime    only the static executables of a release
-  test             every test as root: unit, crate, acceptance; --unit: those that need no root;
-                   --acceptance [NAME…]: only the whole-system suites (or those whose name contains NAME);
-                   upgrade: from the build before this one, which is built first and kept;
-                   with --order reversed|SEED: the cases of each suite in another order;
-                   with --kills N [--seed N]: so many deaths of the daemon in the suite kills, in place of 30
-  demo             three nodes on this machine, a service on them, one node killed; --keep leaves it running
-  vm [NAME…]       the runtime in virtual machines with Debian's cloud kernel and cgroup v2 only, by software emulation: guests
-                   runtime (its tests), oci (the conformance suite), selinux, checkpoint (with criu), systemd;
-                   the whole engine with quotas and AppArmor or with SELinux: engine, engine-selinux; or parts of the names of programs or cases
-  bench [NAME…]    tables with both sides from one run; names: runtime, engine, rootless, images, build, applications, network, memory,
+  demo [--keep]    Start three nodes on this machine, run a service and kill the leader; --keep leaves the cluster up
+  test [OPTIONS] [TEXT…] [-- NEXTEST_ARGS…]
+                   Run the default tier, or those of its tests whose name contains TEXT
+      --full         Run the full tier: also third-party suites, etcd, runc and crun, long fault runs, VMs, the upgrade
+      --unit         Run only the unit tests, which do not need root
+      --area NAME    Select the system tests NAME::… and the tests of the crate gantry-NAME
+      --exact NAME   Select the test with this name
+      --shard I/N    Run shard I of N
+  check            Check formatting, clippy, licenses and the rules for crates; changes nothing
+  build            Build gantry, gantry-runtime (static) and the sample server; --release
+  build-runtime    Build only the static executables of a release
+  package          Build gantry.deb, gantry-docker.deb and gantry.tar.gz in target/dist/release/package; --debug: from a development build
+  reproduce        Build the packages here and in another directory, and compare them; --runtime: only gantry-runtime
+  vm [GUEST…] [TEXT]
+                   Run tests in virtual machines with Debian's cloud kernel and cgroup v2 only. Guests: runtime, oci, selinux,
+                   checkpoint, systemd, engine, engine-classes, engine-selinux. With one guest, TEXT selects
+                   tests by a part of their name (for oci, by its beginning)
+  bench [NAME…]    Compare with other software, side by side. Names: runtime, engine, rootless, images, build, applications, network, memory,
                    router, functions, day, jobs, resting (100 000 jobs), services, burst, plugins, planner, cluster, hundred, starts (with --count N, default 10000: containers in a row),
                    switching (or its parts switching-pulls, switching-logs, switching-idle), syslog, s3 (or s3-pulls, s3-pushes);
                    only if named: thousand (services, with 5000 tasks), before (in turn with the build that GANTRY_BEFORE names)
-  fuzz [TARGET…]   random input for what reads foreign bytes, --seconds N for each target (60)";
+  fuzz [TARGET…]   Fuzz the parsers of untrusted input, --seconds N for each target (default 60)";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -45,12 +48,6 @@ fn main() -> ExitCode {
         Some((command, rest)) => (command.as_str(), rest),
         None => ("help", &[][..]),
     };
-    if command == "limited" {
-        return limit::run(rest).unwrap_or_else(|message| {
-            eprintln!("xtask: {message}");
-            ExitCode::FAILURE
-        });
-    }
     let outcome = match command {
         "check" => rules::check_all(),
         "build" => build::all(build::Profile::from_args(rest)).map(|_| ()),
@@ -87,7 +84,12 @@ fn root() -> PathBuf {
 
 fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.current_dir(root());
+    without_package_variables(command.current_dir(root()));
+    command
+}
+
+/// Prepares the environment of a command that runs cargo.
+fn without_package_variables(command: &mut Command) {
     // `cargo run` sets variables that describe the package it runs. Some build scripts (ring's, for example)
     // depend on variables with the same names. If a nested cargo inherited them, it would rebuild everything
     // that uses TLS or gRPC, and so would the next cargo from a shell.
@@ -98,7 +100,6 @@ fn cargo() -> Command {
     }
     // It is for the packages. No executable holds a time, but each new value would compile the parts in C again.
     command.env_remove("SOURCE_DATE_EPOCH");
-    command
 }
 
 /// Runs a command. If it fails, the error contains its command line.
@@ -136,17 +137,25 @@ fn line_of(command: &Command) -> String {
     set.chain(words.map(|word| word.display().to_string())).collect::<Vec<_>>().join(" ")
 }
 
-fn need_root(what: &str) -> Outcome {
-    let output = Command::new("id").arg("-u").output().map_err(|e| format!("run id -u: {e}"))?;
-    if output.stdout.trim_ascii() == b"0" {
-        Ok(())
-    } else {
-        Err(format!("{what} needs root: it makes namespaces, mounts and cgroups; run it with sudo -E"))
+fn is_root() -> bool {
+    use std::os::unix::fs::MetadataExt;
+    std::fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0)
+}
+
+/// Fails with the command to run instead, unless this process is root.
+fn need_root(subcommand: &str) -> Outcome {
+    if is_root() {
+        return Ok(());
     }
+    Err(format!(
+        "`cargo xtask {subcommand}` needs root to create namespaces, mounts and cgroups. Run:\n  \
+         sudo env HOME=\"$HOME\" PATH=\"$PATH\" cargo xtask {subcommand}"
+    ))
 }
 
 fn demo(args: &[String]) -> Outcome {
-    need_root("cargo xtask demo")?;
+    need_root("demo")?;
+    packages::install(packages::FOR_BUILDS)?;
     // Most of the time goes into compiling. The tests use the same executables.
     let built = build::all(build::Profile::Dev)?;
     let mut command = Command::new(built.folder.join("gantry-demo"));
@@ -186,7 +195,7 @@ fn bench_example((name, package, example): &Example) -> Outcome {
 }
 
 fn bench_system(args: &[String]) -> Outcome {
-    need_root("cargo xtask bench")?;
+    need_root("bench")?;
     packages::install(packages::FOR_BENCHMARKS)?;
     let built = build::all(build::Profile::Release)?;
     let mut command = Command::new(built.folder.join("gantry-bench"));

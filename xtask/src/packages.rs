@@ -1,13 +1,28 @@
 //! The Debian packages that tests and benchmarks need. Missing ones are installed.
 
-use crate::{Outcome, run};
+use crate::{Outcome, is_root, run};
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
 use std::process::Command;
 
 /// A package, and a file whose presence shows that it is installed.
+#[derive(Clone, Copy)]
 pub struct Package {
     name: &'static str,
     shown_by: &'static [&'static str],
 }
+
+/// For building the dashboard.
+pub const FOR_BUILDS: &[Package] =
+    &[Package { name: "npm", shown_by: &["/usr/bin/npm", "/usr/local/bin/npm"] }];
+
+/// What `cargo xtask test --full` needs beyond [`FOR_TESTS`] and [`FOR_VM`].
+pub const FOR_FULL_TESTS: &[Package] = &[
+    Package { name: "podman", shown_by: &["/usr/bin/podman"] },
+    Package { name: "catatonit", shown_by: &["/usr/bin/catatonit"] },
+    Package { name: "libfaketime", shown_by: &["/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"] },
+    Package { name: "patch", shown_by: &["/usr/bin/patch"] },
+];
 
 /// For `cargo xtask test`.
 pub const FOR_TESTS: &[Package] = &[
@@ -26,24 +41,26 @@ pub const FOR_TESTS: &[Package] = &[
         shown_by: &["/usr/lib/python3/dist-packages/seccomp.cpython-311-x86_64-linux-gnu.so"],
     },
     Package { name: "git", shown_by: &["/usr/bin/git", "/usr/local/bin/git"] },
+    Package { name: "curl", shown_by: &["/usr/bin/curl"] },
+    Package { name: "openssl", shown_by: &["/usr/bin/openssl"] },
+    Package { name: "procps", shown_by: &["/usr/bin/ps"] },
+    Package { name: "iputils-ping", shown_by: &["/usr/bin/ping"] },
+    Package { name: "libcap2-bin", shown_by: &["/usr/sbin/capsh"] },
+    Package { name: "zstd", shown_by: &["/usr/bin/zstd"] },
     Package { name: "bzip2", shown_by: &["/usr/bin/bzip2", "/bin/bzip2"] },
     Package { name: "xz-utils", shown_by: &["/usr/bin/xz"] },
     Package { name: "openssh-client", shown_by: &["/usr/bin/ssh-agent"] },
     Package { name: "docker.io", shown_by: &["/usr/sbin/dockerd"] },
     Package { name: "containerd", shown_by: &["/usr/bin/ctr"] },
-    Package { name: "podman", shown_by: &["/usr/bin/podman"] },
-    Package { name: "catatonit", shown_by: &["/usr/bin/catatonit"] },
     Package { name: "dbus-daemon", shown_by: &["/usr/bin/dbus-daemon"] },
     Package { name: "uidmap", shown_by: &["/usr/bin/newuidmap"] },
     Package { name: "passt", shown_by: &["/usr/bin/pasta"] },
     Package { name: "python3-pip", shown_by: &["/usr/bin/pip3"] },
-    Package { name: "npm", shown_by: &["/usr/bin/npm"] },
     Package { name: "mmdebstrap", shown_by: &["/usr/bin/mmdebstrap"] },
     Package { name: "chromium", shown_by: &["/usr/bin/chromium"] },
     Package { name: "systemd", shown_by: &["/usr/bin/systemd-analyze"] },
     Package { name: "postgresql", shown_by: &["/usr/lib/postgresql/15/bin/postgres"] },
     Package { name: "rsyslog-gnutls", shown_by: &["/usr/lib/x86_64-linux-gnu/rsyslog/lmnsd_gtls.so"] },
-    Package { name: "libfaketime", shown_by: &["/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"] },
 ];
 
 /// For the tests and the benchmark of the stores.
@@ -86,9 +103,9 @@ pub const FOR_BENCHMARKS: &[Package] = &[
     Package { name: "wrk", shown_by: &["/usr/bin/wrk"] },
 ];
 
-/// Installs the packages whose file is missing.
+/// Installs the packages whose file is missing. Says so first, and asks for confirmation on a terminal.
 pub fn install(packages: &[Package]) -> Outcome {
-    let missing: Vec<&str> = packages
+    let missing: BTreeSet<&str> = packages
         .iter()
         .filter(|p| !p.shown_by.iter().any(|file| std::path::Path::new(file).exists()))
         .map(|p| p.name)
@@ -96,7 +113,21 @@ pub fn install(packages: &[Package]) -> Outcome {
     if missing.is_empty() {
         return Ok(());
     }
-    let hint = |e: String| format!("{e}\ninstall these Debian packages by hand: {}", missing.join(" "));
+    let missing = Vec::from_iter(missing);
+    let advice = format!("install these Debian packages and try again: {}", missing.join(" "));
+    if !is_root() {
+        return Err(advice);
+    }
+    eprintln!("xtask: installing Debian packages on this machine with apt-get: {}", missing.join(" "));
+    eprintln!("xtask: they stay installed, and Debian starts the services that some of them contain");
+    if std::io::stdin().is_terminal() {
+        eprint!("Continue? [Y/n] ");
+        let answer = std::io::stdin().lines().next().and_then(Result::ok);
+        if !answer.is_some_and(|answer| matches!(answer.trim(), "" | "y" | "Y" | "yes")) {
+            return Err(advice);
+        }
+    }
+    let hint = |e: String| format!("{e}\n{advice}");
     let apt = || {
         let mut command = Command::new("apt-get");
         command.env("DEBIAN_FRONTEND", "noninteractive");

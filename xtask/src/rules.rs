@@ -1,6 +1,6 @@
 //! The gate: formatting, clippy, and the project's own rules, which no compiler checks.
 
-use crate::{Outcome, cargo, root, run};
+use crate::{Outcome, cargo, root, run, tools};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -102,6 +102,7 @@ const ERASED_TASKS: &[&str] =
 pub fn check_all() -> Outcome {
     run(cargo().args(["fmt", "--all", "--check"]))?;
     run(cargo().args(["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"]))?;
+    run(tools::DENY.command()?.args(["check", "licenses", "bans", "sources"]))?;
     let mut broken = Vec::new();
     dependencies(&mut broken)?;
     crate::dependencies::check(&mut broken)?;

@@ -22,14 +22,14 @@ use std::process::{Command, Stdio};
 const DISK: u64 = 64 << 20;
 
 /// Builds the guests, boots one after the other, and reports whether all succeeded. Arguments that name
-/// guests select them. Other arguments select test programs and cases by a part of their names.
+/// guests select them. Another argument selects tests by a part of their names.
 pub fn run_all(args: &[String]) -> Outcome {
     packages::install(packages::FOR_VM)?;
     let folder =
         std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from).join("vm");
     make_folder(&folder)?;
     let kernel = kernel::get(&folder)?;
-    let (chosen, filters) = guests::choose(args);
+    let (chosen, filter) = guests::choose(args)?;
     let has_engine = |guest: &&Guest| guest.root == Root::Engine;
     let built = if chosen.iter().all(has_engine) { Vec::new() } else { programs::build(&folder, &chosen)? };
     if chosen.iter().any(has_engine) {
@@ -38,7 +38,7 @@ pub fn run_all(args: &[String]) -> Outcome {
     let mut failed = Vec::new();
     for guest in chosen {
         let start = std::time::Instant::now();
-        let outcome = try_guest(guest, &kernel, &built, &folder, &filters);
+        let outcome = try_guest(guest, &kernel, &built, &folder, &filter);
         println!("gantry-vm: guest {} took {} s", guest.name, start.elapsed().as_secs());
         if let Err(why) = outcome {
             failed.push(format!("guest {}: {why}", guest.name));
@@ -52,10 +52,10 @@ fn try_guest(
     kernel: &kernel::Kernel,
     programs: &[programs::Program],
     folder: &Path,
-    filters: &[String],
+    filter: &str,
 ) -> Outcome {
     let archive = folder.join(format!("{}.cpio", guest.name));
-    pack(guest, kernel, programs, folder, filters)?.write(&archive)?;
+    pack(guest, kernel, programs, folder, filter)?.write(&archive)?;
     let disks = match guest.root {
         Root::Memory => {
             let disk = folder.join("disk.ext4");
@@ -84,7 +84,7 @@ fn pack(
     kernel: &kernel::Kernel,
     programs: &[programs::Program],
     folder: &Path,
-    filters: &[String],
+    filter: &str,
 ) -> Result<Archive, String> {
     let mut archive = Archive::new();
     archive.file("/init", 0o755, include_bytes!("vm/init.sh"));
@@ -101,11 +101,10 @@ fn pack(
     }
     for program in programs.iter().filter(|program| program.is_for(guest)) {
         archive.copy(&program.inside, &program.file)?;
-    }
-    // The conformance suite compares its tables with the document at this path.
-    for name in ["docs/oci-conformance.md", "acceptance/Cargo.toml"] {
-        let path = root().join(name);
-        archive.copy(&path.display().to_string(), &path)?;
+        if program.inside == programs::OCI {
+            let libraries = engine::libraries(&program.file)?;
+            libraries.iter().try_for_each(|path| archive.copy(path, Path::new(path)))?;
+        }
     }
     for (name, text) in PROFILES {
         archive.file(&format!("/apparmor/{name}"), 0o644, &compile_profile(folder, name, text)?);
@@ -113,8 +112,9 @@ fn pack(
     if guest.module == Module::SeLinux {
         archive.file("/policy", 0o644, &compile_policy(folder)?);
     }
-    archive.file("/filters", 0o644, filters.join("\n").as_bytes());
-    archive.file("/skipped", 0o644, programs::SKIPPED.map(|(name, _)| name).join("\n").as_bytes());
+    archive.file("/filter", 0o644, filter.as_bytes());
+    let skipped = [&programs::SKIPPED.map(|(name, _)| name)[..], programs::HOST_ONLY].concat();
+    archive.file("/skipped", 0o644, skipped.join("\n").as_bytes());
     Ok(archive)
 }
 

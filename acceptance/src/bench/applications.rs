@@ -4,9 +4,8 @@ use super::dockerd::Dockerd;
 use super::engine::import;
 use super::{median_ms, table, timed};
 use crate::docker::Docker;
-use crate::image;
-use crate::newest;
 use crate::nodes::Nodes;
+use crate::{forky, image};
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,8 +14,8 @@ const CASES: [&str; 4] = ["up", "up, nothing changed", "up, one service changed"
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
-    let tree = newest::docker()?;
-    let nodes = Nodes::up("bench", 1);
+    let tree = forky::docker();
+    let nodes = Nodes::up(1);
     let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
     let dockerd = Dockerd::start_from(&tree, &netns, &nodes.registry())?;
     let plugins = serde_json::json!({"cliPluginsExtraDirs": [tree.join("usr/libexec/docker/cli-plugins")]});

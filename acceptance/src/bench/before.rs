@@ -30,7 +30,7 @@ const CASES: [Case; 4] = [
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
     let before = std::env::var_os("GANTRY_BEFORE").ok_or("GANTRY_BEFORE must name the older gantry")?;
-    let sides = [Setup::new("before", 1).run_by(before.into()).up(), Nodes::up("bench", 1)];
+    let sides = [Setup::new(1).run_by(before.into()).up(), Nodes::up(1)];
     for nodes in &sides {
         let archive = nodes.path("bench.tar");
         std::fs::write(&archive, image::sample_rootfs())

@@ -4,10 +4,8 @@ use super::dockerd::Dockerd;
 use super::engine::import;
 use super::{images, median_ms, table, timed};
 use crate::docker::Docker;
-use crate::image;
-use crate::newest;
 use crate::nodes::Nodes;
-use crate::packages::once;
+use crate::{fixtures, forky, image};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,14 +14,13 @@ const ROUNDS: usize = 5;
 const FOLDERS: usize = 200;
 const FILES: usize = 100;
 
-const CASES: [&str; 11] = [
+const CASES: [&str; 10] = [
     "20 steps, all run",
     "20 steps, all cached",
     "one file changed, 4 of 20 steps run",
     "20 000 files, first time",
     "20 000 files, all cached",
     "one of 20 000 files changed",
-    "another one, right after that",
     "docker import of 200 MB in large files",
     "docker commit of the same",
     "docker import of a Debian system",
@@ -32,9 +29,9 @@ const CASES: [&str; 11] = [
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
-    let tree = newest::docker()?;
-    let debian = debian()?;
-    let nodes = Nodes::up("bench", 1);
+    let tree = forky::docker();
+    let debian = fixtures::debian("python3");
+    let nodes = Nodes::up(1);
     let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
     let dockerd = Dockerd::start_from(&tree, &netns, &nodes.registry())?;
     let plugins = serde_json::json!({"cliPluginsExtraDirs": [tree.join("usr/libexec/docker/cli-plugins")]});
@@ -56,8 +53,8 @@ pub fn run() -> Result<(), String> {
             // What an engine does after a build counts for its own next case.
             side.many_files(round)?;
             side.twenty_steps(round)?;
-            side.layers(7, &nodes.path("large.tar"))?;
-            side.layers(9, &debian)?;
+            side.layers(6, &nodes.path("large.tar"))?;
+            side.layers(8, &debian)?;
         }
         let small = sides[0].folder.join("small").display().to_string();
         cached.push(timed(|| expect(&own, &["build", "-t", "small", &small]))?);
@@ -76,24 +73,6 @@ pub fn run() -> Result<(), String> {
         size(&debian)?
     );
     Ok(())
-}
-
-/// A root file system of 200 MB. The other archive has programs of this machine, which may be few and large.
-fn debian() -> Result<PathBuf, String> {
-    Ok(once(&newest::beside("")?.display().to_string(), "debian-12-python.tar", |half| {
-        let mut command = std::process::Command::new("mmdebstrap");
-        command
-            .args([
-                "--quiet",
-                "--variant=minbase",
-                "--include=python3",
-                "--dpkgopt=force-unsafe-io",
-                "bookworm",
-            ])
-            .arg(half)
-            .arg("http://deb.debian.org/debian");
-        command
-    }))
 }
 
 fn size(archive: &Path) -> Result<String, String> {
@@ -156,10 +135,7 @@ impl Side {
         }
         self.time(4, &["build", "-t", "tree", &at])?;
         write(&changed, &format!("changed {round}\n"))?;
-        self.time(5, &["build", "-t", "tree", &at])?;
-        // The daemon has no time to prepare anything for this one.
-        write(&tree.join("d199/f99"), &format!("changed {round}\n"))?;
-        self.time(6, &["build", "-t", "tree", &at])
+        self.time(5, &["build", "-t", "tree", &at])
     }
 
     /// Imports an archive, and commits the same files. These are this case and the next one.

@@ -19,7 +19,7 @@ const REST: Duration = Duration::from_secs(15);
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
     super::with_the_build_before("burst")?;
-    let nodes = up_with_image("burst", 1);
+    let nodes = up_with_image(1);
     let (docker, image) = (nodes.docker(1), image(&nodes));
     let socket = docker.socket().to_owned();
     let resident = || {

@@ -15,8 +15,8 @@ const LIMITS: &str = "--network-in-limit 400gbit --network-out-limit 400gbit";
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
-    let plain = with_image(Setup::new("bench", 2).up());
-    let shaped = with_image(Setup::new("benchs", 2).flags(&["--network-rate=eth0=900gbit"]).up());
+    let plain = with_image(Setup::new(2).up());
+    let shaped = with_image(Setup::new(2).flags(&["--network-rate=eth0=900gbit"]).up());
     plain.cli(1).ok(&format!("class create own {LIMITS}"));
     shaped.cli(1).ok(&format!("class create own {LIMITS} --network-in 1gbit --network-out 1gbit"));
     for nodes in [&plain, &shaped] {

@@ -37,7 +37,7 @@ struct Visit {
 
 /// Plays the day, prints what came of it, and draws the picture.
 pub fn run() -> Result<(), String> {
-    let nodes = up_with_image("day", 3);
+    let nodes = up_with_image(3);
     let flags = format!("--label gantry.http.host={HOST} {POLICY}");
     let shop = nodes.service("shop").flags(&flags).create();
     wait::until("nobody is in the shop", Duration::from_secs(60), || {

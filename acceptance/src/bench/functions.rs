@@ -14,7 +14,7 @@ const IMAGE: &str = "bench:1";
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
-    let nodes = Nodes::up("bench", 1);
+    let nodes = Nodes::up(1);
     let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
     let dockerd = Dockerd::start(&netns, &nodes.registry())?;
     let archive = nodes.path("small.tar");

@@ -17,7 +17,7 @@ const AROUND: Duration = Duration::from_millis(10);
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
-    let nodes = up_with_image("bench", 1);
+    let nodes = up_with_image(1);
     nodes.docker(1).ok(&format!("swarm init --advertise-addr {}", nodes.address(1)));
     let labels = "--label gantry.sockets=80 --label gantry.handover=SIGUSR1 --stop-signal SIGTERM";
     let _game = nodes.service("game").publish("8080:80").flags(labels).runs("/sample-server game").create();

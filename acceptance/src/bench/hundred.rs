@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(600);
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
     let begun = Instant::now();
-    let nodes = up_with_image("hundred", NODES);
+    let nodes = up_with_image(NODES);
     let joined = begun.elapsed();
     let (docker, image) = (nodes.docker(1), image(&nodes));
     let running = timed(|| {

@@ -13,7 +13,7 @@ const FILES: usize = 3_000;
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
-    let nodes = Nodes::up("bench", 1);
+    let nodes = Nodes::up(1);
     let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
     let dockerd = Dockerd::start(&netns, &nodes.registry())?;
     let name = format!("{}/bench/large:1", nodes.registry());

@@ -4,7 +4,6 @@ use super::dockerd::Dockerd;
 use super::services::cost;
 use super::{api, engine, median_ms, memory, table, timed};
 use crate::nodes::{IMAGE, Nodes};
-use crate::packages::printed;
 use crate::programs::Programs;
 use crate::witness::Witness;
 use crate::{docker, image, wait};
@@ -50,7 +49,7 @@ pub fn run() -> Result<(), String> {
 
 /// The sorted delays of jobs that run every second.
 fn delays(schedule: fn(usize) -> String) -> Result<Vec<f64>, String> {
-    let (witness, nodes) = (Witness::default(), Nodes::up("bench", 3));
+    let (witness, nodes) = (Witness::default(), Nodes::up(3));
     (1..=3).for_each(|number| nodes.import_quick_to_stop(number));
     for number in 0..RATE {
         let labels = json!({"gantry.job.schedule": schedule(number), "gantry.job.overlap": "allow", "gantry.job.missed": "all"});
@@ -84,7 +83,7 @@ fn gather(count: usize, read: impl Fn() -> Vec<(Timestamp, Timestamp)>) -> Vec<f
 
 /// The same for one minute of Debian's cron. It runs in mounts of its own, and sees none of the machine's tables.
 fn with_cron() -> Result<Vec<f64>, String> {
-    let (witness, nodes) = (Witness::default(), Nodes::up("bench", 1));
+    let (witness, nodes) = (Witness::default(), Nodes::up(1));
     let dockerd =
         Dockerd::start(&nodes.playground().netns(1).map_err(|e| e.to_string())?, &nodes.registry())?;
     let (folder, archive) = (nodes.path(""), nodes.path("small.tar"));
@@ -92,8 +91,8 @@ fn with_cron() -> Result<Vec<f64>, String> {
     engine::import(&dockerd.socket(), &archive, &folder)?;
     let unpack =
         "apt-get -qq -o APT::Sandbox::User=root download cron && dpkg -x cron_*.deb tree && mkdir work";
-    printed(Command::new("sh").args(["-c", unpack]).current_dir(&folder));
-    let (client, socket) = (docker::executable(), dockerd.socket());
+    wait::stdout(Command::new("sh").args(["-c", unpack]).current_dir(&folder));
+    let (client, socket) = (docker::executable().display().to_string(), dockerd.socket());
     let line = format!(
         "* * * * * root {client} -H unix://{} run --rm -v {}:/w bench:1 /sample-server work /w 0\n",
         socket.display(),
@@ -120,7 +119,7 @@ fn resting_job(number: usize) -> Value {
 
 /// What jobs cost while none is due.
 pub fn resting() -> Result<(), String> {
-    let nodes = Nodes::up("bench", 1);
+    let nodes = Nodes::up(1);
     let docker = nodes.docker(1);
     docker.ok(&format!("swarm init --advertise-addr {}", nodes.address(1)));
     let create =

@@ -10,14 +10,14 @@ const CONTAINERS: usize = 10;
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
-    let nodes = Nodes::up("bench", 1);
+    let nodes = Nodes::up(1);
     let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
     let dockerd = Dockerd::start(&netns, &nodes.registry())?;
     let archive = nodes.path("bench.tar");
     std::fs::write(&archive, image::sample_rootfs())
         .map_err(|e| format!("write {}: {e}", archive.display()))?;
     let own = nodes.docker(1).socket().to_owned();
-    let daemon = processes_with("gantry-playground/bench/node1.sock");
+    let daemon = processes_with(&own.display().to_string());
     let idle = (sum(&daemon, Part::Resident), sum(&dockerd.pids(), Part::Resident));
     for socket in [&own, &dockerd.socket()] {
         super::engine::import(socket, &archive, nodes.path("config").as_path())?;

@@ -9,7 +9,7 @@ const ROUNDS: usize = 5;
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
-    let nodes = up_with_image("bench", 2);
+    let nodes = up_with_image(2);
     let docker = nodes.docker(1);
     docker.ok("network create -d overlay --attachable pipe");
     let mut rows = Vec::new();

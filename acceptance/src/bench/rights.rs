@@ -10,7 +10,7 @@ const CONTAINERS: usize = 100;
 
 /// Measures, and prints the results.
 pub fn run() -> Result<(), String> {
-    let nodes = Nodes::up("brights", 1);
+    let nodes = Nodes::up(1);
     nodes.import_quick_to_stop(1);
     let own = nodes.docker(1);
     nodes.cli(1).ok("user create admin --grant administrator");

@@ -4,14 +4,14 @@ use super::{median_ms, table, timed};
 use crate::machine::{Machine, Owner};
 use crate::nodes::IMAGE;
 use crate::pen::finish;
-use crate::{image, newest};
+use crate::{fixtures, image};
 use std::time::Duration;
 
 const ROUNDS: usize = 20;
 /// Podman needs a newer C library than the system may have, so it gets a Debian of its own.
-const TREE: &str = "test -e \"$1\" || { rm -rf \"$1.half\" && mmdebstrap --quiet --variant=essential --dpkgopt=force-unsafe-io \
+const TREE: &str = "mmdebstrap --quiet --variant=essential --dpkgopt=force-unsafe-io \
                     --aptopt=\"$(apt-config dump Acquire::Check-Valid-Until)\" --include=podman,crun,passt,uidmap \
-                    forky \"$1.half\" http://deb.debian.org/debian && mv \"$1.half\" \"$1\"; }";
+                    forky \"$1\" http://deb.debian.org/debian";
 /// It sees the machine's accounts and the user's home. A process in a chroot may make no user namespace, so the root is moved.
 /// Its crun refuses cgroups of both versions at once.
 const ENTER: &str = r#"set -e; mount --bind "$1" /mnt; mkdir -p "/mnt$HOME"
@@ -21,8 +21,11 @@ cd /mnt; pivot_root . mnt; echo $$ > "$HOME/podman.pid"; exec sleep infinity"#;
 
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
-    let tree = newest::beside("forky-podman")?;
-    crate::packages::printed(std::process::Command::new("sh").args(["-c", TREE, "sh"]).arg(&tree));
+    let tree = fixtures::built_by("forky-podman", |path| {
+        let mut command = std::process::Command::new("sh");
+        command.args(["-c", TREE, "sh"]).arg(path);
+        command
+    });
     let mut machine = Machine::up(Owner::User, "");
     let mut holder = machine.pen.daemon("unshare");
     machine.pen.start(holder.args(["--mount", "sh", "-c", ENTER, "sh"]).arg(&tree), "podman.log");

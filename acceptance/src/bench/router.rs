@@ -3,7 +3,7 @@
 
 use super::table;
 use crate::programs::Programs;
-use crate::{newest, packages, wait};
+use crate::{fixtures, forky};
 use gantry_model::front::{FrontService, FrontTask};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use gantry_router::front::{Front, FrontConfig};
@@ -140,7 +140,7 @@ fn nginx(folder: &Path) -> Result<Child, String> {
 
 fn haproxy(folder: &Path) -> Result<Child, String> {
     // It needs a newer C library than this system has.
-    let tree = newest::programs("haproxy", &HAPROXY, "usr/sbin/haproxy")?;
+    let tree = forky::unpacked("haproxy", &HAPROXY);
     let libraries = tree.join("usr/lib/x86_64-linux-gnu");
     let config = folder.join("haproxy.cfg");
     let front = |port: u16, more: &str| {
@@ -167,12 +167,8 @@ fn haproxy(folder: &Path) -> Result<Child, String> {
 }
 
 fn traefik(folder: &Path) -> Result<Child, String> {
-    if wait::output(Command::new("micromamba").arg("--version")).is_err() {
-        return Err("there is no micromamba to get it with".to_owned());
-    }
-    let own = std::env::current_exe().map_err(|e| format!("find this program: {e}"))?;
-    let beside = own.parent().unwrap_or(Path::new("/")).display().to_string();
-    let tree = packages::once(&beside, "traefik", |half| packages::download(half, &["traefik=3.6"]));
+    fixtures::micromamba()?;
+    let tree = fixtures::conda(&["traefik=3.6.12"]);
     let rules = folder.join("rules.yml");
     let text = format!(
         "http:\n  routers:\n    r: {{rule: 'Host(`{HOST}`)', service: s}}\n  services:\n    s: {{loadBalancer: {{servers: [{{url: 'http://{PAGE}:{PAGE_PORT}'}}]}}}}\n"

@@ -79,9 +79,8 @@ fn fetch(nodes: &Nodes, url: &str) -> io::Result<u64> {
 
 /// Pulls of an image, and downloads of a blob.
 pub fn pulls() -> Result<(), String> {
-    let nodes = Nodes::up("benches3", 1);
-    let own = std::env::current_exe().map_err(|e| format!("find this program: {e}"))?;
-    let store = ObjectStore::start(&nodes, &own.with_file_name("").display().to_string(), Way::Plain);
+    let nodes = Nodes::up(1);
+    let store = ObjectStore::start(&nodes, Way::Plain);
     let _registries = WAYS.map(|(_, port, flags)| store.registry(&nodes, port, flags));
     let (docker, archive, blob) = (nodes.docker(1), nodes.path("large.tar"), Blob::new(500));
     std::fs::write(&archive, large()?).map_err(|e| format!("write {}: {e}", archive.display()))?;

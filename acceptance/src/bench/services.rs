@@ -26,7 +26,7 @@ pub fn run() -> Result<(), String> {
         }
         Err(_) => SIZES,
     };
-    let nodes = up_with_image("bench", 3);
+    let nodes = up_with_image(3);
     let socket = nodes.docker(1).socket().to_owned();
     nodes.docker(1).ok("network create -d overlay --subnet 10.77.0.0/16 crowded");
     let (mut rows, mut seen, mut count) = (Vec::new(), Vec::new(), 0);
@@ -83,7 +83,7 @@ pub fn run() -> Result<(), String> {
 /// Prints the memory of three daemons that manage and run a thousand services with five tasks each. They are spread over ten
 /// networks, because a bridge has at most 1023 ports.
 pub fn thousand() -> Result<(), String> {
-    let nodes = up_with_image("bench", 3);
+    let nodes = up_with_image(3);
     let (socket, begun) = (nodes.docker(1).socket().to_owned(), Instant::now());
     for network in 0..10 {
         nodes

@@ -20,7 +20,7 @@ const REASONS: usize = 5;
 
 /// Measures and prints the result. Fails if a start failed or something leaked.
 pub fn run(count: usize) -> Result<(), String> {
-    let nodes = Nodes::up("bench", 1);
+    let nodes = Nodes::up(1);
     let node = nodes.playground().node(1).map_err(|e| e.to_string())?.clone();
     let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
     let archive = nodes.path("bench.tar");

@@ -8,7 +8,7 @@ use super::{api, engine, images, median_ms, table, timed};
 use crate::docker::Docker;
 use crate::made_registry::{Layer, MadeRegistry};
 use crate::nodes::Nodes;
-use crate::{image, newest};
+use crate::{forky, image};
 use serde_json::{Value, json};
 use std::process::Stdio;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) struct Pair {
 
 impl Pair {
     pub fn start() -> Result<Pair, String> {
-        let (tree, nodes) = (newest::docker()?, Nodes::up("bench", 1));
+        let (tree, nodes) = (forky::docker(), Nodes::up(1));
         let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
         let dockerd = Dockerd::start_from(&tree, &netns, &nodes.registry())?;
         let own = nodes.docker(1).by(tree.join("usr/bin/docker"));

@@ -1,25 +1,25 @@
 //! The commands that people know from docker compose, on all nodes.
 
-use crate::Bench;
+use crate::applications::Bench;
 use acceptance::cluster::SOON;
 use acceptance::docker::answer;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
 pub const CASES: &[Case<Bench>] = &[
-    ("services are made, started and removed one by one", step_by_step),
-    ("events and statistics come from all nodes", events_and_statistics),
-    ("the end of a container is waited for", waits),
-    ("a test run ends with the status of its tests, and stops the rest", test_run),
-    ("one container becomes an image and an archive", one_container),
-    ("containers end as soon as the user says", impatience),
-    ("one service is removed with its volumes, and the rest runs on", one_service),
-    ("volumes without names begin anew when asked", renewal),
-    ("output is shown until it is interrupted, and the application runs on", attached),
-    ("what a flag can't do is refused, and nothing changes", refusals),
-    ("a command runs under the names of its service", aliases),
+    full("services are made, started and removed one by one", step_by_step),
+    full("events and statistics come from all nodes", events_and_statistics),
+    case("the end of a container is waited for", waits),
+    full("a test run ends with the status of its tests, and stops the rest", test_run),
+    full("one container becomes an image and an archive", one_container),
+    full("containers end as soon as the user says", impatience),
+    case("one service is removed with its volumes, and the rest runs on", one_service),
+    full("volumes without names begin anew when asked", renewal),
+    full("output is shown until it is interrupted, and the application runs on", attached),
+    full("what a flag can't do is refused, and nothing changes", refusals),
+    full("a command runs under the names of its service", aliases),
 ];
 
 /// Two containers on each node's side, one of them with a volume without a name.

@@ -1,12 +1,12 @@
 //! Which case shows what each key of the Compose Specification does. A key fails here unless its case runs on one node
 //! and on three.
 
-use crate::Bench;
-use acceptance::suite::Case;
+use crate::applications::Bench;
+use acceptance::suite::{Case, case};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const CASES: &[Case<Bench>] =
-    &[("every key of the Compose Specification has a case on one node and on three", complete)];
+    &[case("every key of the Compose Specification has a case on one node and on three", complete)];
 
 /// A case, the path above its keys, and the keys.
 const COVERED: &[(&str, &str, &str)] = &[
@@ -211,7 +211,8 @@ fn source_of(case: &str) -> String {
 }
 
 fn complete(_: &Bench) {
-    let names: BTreeSet<&str> = crate::EVERYWHERE.into_iter().flatten().map(|(name, _)| *name).collect();
+    let names: BTreeSet<&str> =
+        crate::applications::EVERYWHERE.into_iter().flatten().map(|case| case.name).collect();
     let mut covered: BTreeMap<String, &str> = BTreeMap::new();
     for (case, above, keys) in COVERED {
         assert!(names.contains(case), "no case {case:?} runs on one node and on three");

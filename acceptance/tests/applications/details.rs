@@ -1,7 +1,7 @@
 //! The keys below others: options of mounts, ports, checks, hooks and builds, each where it acts.
 
-use crate::Bench;
-use acceptance::suite::Case;
+use crate::applications::Bench;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::{Value, json};
 use std::os::unix::net::UnixListener;
@@ -9,24 +9,24 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub const CASES: &[Case<Bench>] = &[
-    ("control groups and disks have their limits", groups),
-    ("a program may have real time where the kernel gives it", real_time),
-    ("generic resources that no node offers are told before anything starts", generic),
-    ("an image is pulled again when it is old", refreshed),
-    ("what the storage can't do is refused", storage),
-    ("devices that are mapped have a place and permissions", devices),
-    ("devices are reserved by what they can do", reserved),
-    ("mounts have their options", mounts),
-    ("images that are mounted come to each node", mounted_images),
-    ("services with a container on each node stop and start", global),
-    ("a container is shared that another service is yet to make", coming),
-    ("a program that ends starts again as its restart policy says", restarts),
-    ("a service of the API can do what a container can do", by_api),
-    ("checks, hooks and dependencies have their options", conditions),
-    ("files include others, extend them and read variables", files),
-    ("volumes, secrets and configs have their names, labels and drivers", resources),
-    ("ports and attachments have their options", ports),
-    ("builds have privileges, agents and caches", builds),
+    case("control groups and disks have their limits", groups),
+    full("a program may have real time where the kernel gives it", real_time),
+    full("generic resources that no node offers are told before anything starts", generic),
+    full("an image is pulled again when it is old", refreshed),
+    full("what the storage can't do is refused", storage),
+    full("devices that are mapped have a place and permissions", devices),
+    full("devices are reserved by what they can do", reserved),
+    case("mounts have their options", mounts),
+    full("images that are mounted come to each node", mounted_images),
+    full("services with a container on each node stop and start", global),
+    full("a container is shared that another service is yet to make", coming),
+    full("a program that ends starts again as its restart policy says", restarts),
+    full("a service of the API can do what a container can do", by_api),
+    full("checks, hooks and dependencies have their options", conditions),
+    case("files include others, extend them and read variables", files),
+    case("volumes, secrets and configs have their names, labels and drivers", resources),
+    case("ports and attachments have their options", ports),
+    full("builds have privileges, agents and caches", builds),
 ];
 
 const SOON: Duration = Duration::from_secs(20);

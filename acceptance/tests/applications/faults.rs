@@ -1,39 +1,39 @@
 //! Wrong files, interrupted deployments, two at once, and containers that do not run.
 
-use crate::Bench;
-use crate::updates::site;
+use crate::applications::Bench;
+use crate::applications::updates::site;
 use acceptance::cluster::SOON;
 use acceptance::docker::answer;
 use acceptance::programs::Programs;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
 pub const CASES: &[Case<Bench>] = &[
-    ("a wrong file changes nothing, and says where it is wrong", wrong_files),
-    ("a container that ends says why, with its last words", last_words),
-    ("a deployment that was interrupted goes on when it is asked again", interrupted),
-    ("an application runs on when the daemon dies", daemon_dies),
-    ("services that are no longer in the files are told and removed", orphans),
-    ("a bad version fails each time, and the last release comes back", failed_again),
-    ("a container that no node can run is told soon", homeless),
-    ("what is external must be there", external),
-    ("an update that was interrupted is taken back when asked", taken_back),
-    ("a port goes from one service to another, and back", passed_on),
-    ("services swap the ports of their node, and one goes to the mesh", swapped_on_the_node),
-    ("a name and an address go from one service to another in two steps", handed_on),
-    ("a dry run takes an image that is yet to be built", unbuilt),
+    case("a wrong file changes nothing, and says where it is wrong", wrong_files),
+    case("a container that ends says why, with its last words", last_words),
+    full("a deployment that was interrupted goes on when it is asked again", interrupted),
+    case("an application runs on when the daemon dies", daemon_dies),
+    full("services that are no longer in the files are told and removed", orphans),
+    full("a bad version fails each time, and the last release comes back", failed_again),
+    full("a container that no node can run is told soon", homeless),
+    full("what is external must be there", external),
+    full("an update that was interrupted is taken back when asked", taken_back),
+    full("a port goes from one service to another, and back", passed_on),
+    full("services swap the ports of their node, and one goes to the mesh", swapped_on_the_node),
+    full("a name and an address go from one service to another in two steps", handed_on),
+    full("a dry run takes an image that is yet to be built", unbuilt),
 ];
 
 /// Cases that are also run on three nodes.
 pub const EVERYWHERE: &[Case<Bench>] = &[
-    ("the second of two deployments waits or is refused", two_at_once),
-    ("a refusal of managers or nodes names the line of the file, and changes nothing", refusals),
-    ("services swap their ports, and pass them on", swapped),
-    ("a folder that other nodes may lack is told before anything starts", lacking),
-    ("an external volume must be there, and stays", external_volume),
-    ("what one node refuses may run on another one", elsewhere),
-    ("processors are reserved where nodes can be chosen", processors),
+    full("the second of two deployments waits or is refused", two_at_once),
+    full("a refusal of managers or nodes names the line of the file, and changes nothing", refusals),
+    full("services swap their ports, and pass them on", swapped),
+    full("a folder that other nodes may lack is told before anything starts", lacking),
+    full("an external volume must be there, and stays", external_volume),
+    full("what one node refuses may run on another one", elsewhere),
+    full("processors are reserved where nodes can be chosen", processors),
 ];
 
 fn wrong_files(bench: &Bench) {

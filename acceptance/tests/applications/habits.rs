@@ -1,33 +1,33 @@
 //! What people who come from docker compose expect, and what strangers have broken.
 
-use crate::Bench;
-use acceptance::suite::Case;
+use crate::applications::Bench;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 pub const CASES: &[Case<Bench>] = &[
-    ("a job runs once for each version", jobs),
-    ("a health check may call its own service and others that wait for it", mutual_checks),
-    ("a failed job holds up only those that wait for it, and is tried again", failed_job),
-    ("services and containers of this machine share a network", own_network),
-    ("a port that somebody uses is not taken away", ports_in_use),
-    ("a command runs in a container like those of a service", single),
-    ("services stop and start", stop_and_start),
-    ("files keep their permissions", permissions),
-    ("what can't be changed is refused, and the rest is replaced", replacements),
-    ("down removes what is left of an application", leftovers),
-    ("containers have the names and labels of docker compose", labels),
-    ("a program that has ended runs again with the next up", ended),
+    case("a job runs once for each version", jobs),
+    full("a health check may call its own service and others that wait for it", mutual_checks),
+    full("a failed job holds up only those that wait for it, and is tried again", failed_job),
+    full("services and containers of this machine share a network", own_network),
+    full("a port that somebody uses is not taken away", ports_in_use),
+    full("a command runs in a container like those of a service", single),
+    full("services stop and start", stop_and_start),
+    full("files keep their permissions", permissions),
+    full("what can't be changed is refused, and the rest is replaced", replacements),
+    full("down removes what is left of an application", leftovers),
+    case("containers have the names and labels of docker compose", labels),
+    full("a program that has ended runs again with the next up", ended),
 ];
 
 /// Cases that are also run on three nodes.
 pub const EVERYWHERE: &[Case<Bench>] = &[
-    ("a container that is sick or was stopped by hand is replaced", replaced),
-    ("a program listens at the name of its service", own_name),
-    ("a container has the MAC and link-local addresses that it asks for", link_addresses),
-    ("ports and filters mean what they mean on one host", one_host),
-    ("interfaces have the order of the networks", interfaces),
+    full("a container that is sick or was stopped by hand is replaced", replaced),
+    full("a program listens at the name of its service", own_name),
+    full("a container has the MAC and link-local addresses that it asks for", link_addresses),
+    full("ports and filters mean what they mean on one host", one_host),
+    full("interfaces have the order of the networks", interfaces),
 ];
 
 const SOON: Duration = Duration::from_secs(20);

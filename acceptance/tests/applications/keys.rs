@@ -1,8 +1,8 @@
 //! Keys for which Docker's services have no field, and those whose meaning needs a real container.
 
-use crate::Bench;
+use crate::applications::Bench;
 use acceptance::docker::answer;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::Value;
 use std::fs::Permissions;
@@ -11,17 +11,17 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 pub const CASES: &[Case<Bench>] = &[
-    ("services can do what containers can do", like_a_container),
-    ("a port on one address answers only there", one_address),
-    ("a service shares the network of another one, also after an update", shared_network),
-    ("hooks run after the start and before the end", hooks),
-    ("volumes without names stay with their container", nameless_volumes),
-    ("secrets come from files and variables, and never into the environment", secrets),
-    ("configs and secrets may be folders, and empty", folders),
-    ("long names are no obstacle", long_names),
-    ("devices, programs and containers outside the file are used", outside),
-    ("language models come from Docker's plug-in", models),
-    ("images are built, also those that others are built on", builds),
+    case("services can do what containers can do", like_a_container),
+    full("a port on one address answers only there", one_address),
+    full("a service shares the network of another one, also after an update", shared_network),
+    full("hooks run after the start and before the end", hooks),
+    full("volumes without names stay with their container", nameless_volumes),
+    case("secrets come from files and variables, and never into the environment", secrets),
+    full("configs and secrets may be folders, and empty", folders),
+    full("long names are no obstacle", long_names),
+    full("devices, programs and containers outside the file are used", outside),
+    case("language models come from Docker's plug-in", models),
+    case("images are built, also those that others are built on", builds),
 ];
 
 fn like_a_container(bench: &Bench) {
@@ -271,6 +271,7 @@ fn outside(bench: &Bench) {
         "bin/cloud",
         "case $4 in up) echo '{\"type\":\"setenv\",\"message\":\"URL=db://far\"}';; esac",
     );
+    bench.ensure_swarm();
     let vendor = Vendor::new(bench);
     await_devices(bench, &["gantry.test/gpu=0"]);
     let text = "services:

@@ -1,39 +1,28 @@
 //! Sources without a Dockerfile are built and run. Packages of Debian and conda-forge stand in for the official images
 //! (`images/Dockerfile`), which are not to be had here.
-//!
-//! Compilers take minutes to get. Their cases run if `GANTRY_ALL_LANGUAGES` is set.
 
-use crate::Bench;
-use crate::proxy::Proxy;
+use crate::applications::Bench;
+use crate::builds::proxy::Proxy;
 use acceptance::cluster::SOON;
-use acceptance::packages::{download, once, printed};
-use acceptance::request;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
+use acceptance::{fixtures, request, wait};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const QUICK: &[Case<Bench>] = &[
-    ("a Node program is recognised and runs", node),
-    ("a Python program is recognised and runs", python),
-    ("static pages are recognised and served", pages),
+pub const CASES: &[Case<Bench>] = &[
+    full("a Node program is recognised and runs", node).requires(fixtures::micromamba),
+    full("a Python program is recognised and runs", python).requires(fixtures::micromamba),
+    case("static pages are recognised and served", pages),
+    full("a Go program is recognised and runs", go),
+    full("a Rust program is recognised and runs", rust),
+    full("Java programs of Maven and Gradle are recognised and run", java),
+    full("a PHP site is recognised and runs", php),
+    full("pages that Node builds are recognised and served", built_pages).requires(fixtures::micromamba),
+    full("Python programs of Django and FastAPI are recognised and run", frameworks)
+        .requires(fixtures::micromamba),
+    full("the ten lines for an unknown source run it", ten_lines),
 ];
-
-const SLOW: &[Case<Bench>] = &[
-    ("a Go program is recognised and runs", go),
-    ("a Rust program is recognised and runs", rust),
-    ("Java programs of Maven and Gradle are recognised and run", java),
-    ("a PHP site is recognised and runs", php),
-    ("pages that Node builds are recognised and served", built_pages),
-    ("Python programs of Django and FastAPI are recognised and run", frameworks),
-    ("the ten lines for an unknown source run it", ten_lines),
-];
-
-/// The cases that are asked for.
-pub fn cases() -> Vec<Case<Bench>> {
-    let slow = if std::env::var_os("GANTRY_ALL_LANGUAGES").is_some() { SLOW } else { &[] };
-    [QUICK, slow].concat()
-}
 
 /// A Debian: the name of its archive, and its packages.
 type System = (&'static str, &'static str);
@@ -46,30 +35,11 @@ const COMPILERS: System = (
      libmaven-jar-plugin-java,libmaven-resources-plugin-java,libsurefire-java",
 );
 
-/// A node of its own, because the images stay.
-pub fn bench() -> Bench {
-    Bench::new(1)
-}
-
 /// Gives the node a Debian under this name.
 fn import(bench: &Bench, (name, packages): System, image: &str) {
     let docker = bench.nodes.docker(1);
     if docker.get(&format!("images/{name}/json")).is_err() {
-        let archive = once(env!("CARGO_TARGET_TMPDIR"), &format!("{name}.tar"), |half| {
-            let without = ["doc", "locale"].map(|name| format!("--dpkgopt=path-exclude=/usr/share/{name}/*"));
-            let mut command = Command::new("mmdebstrap");
-            command.args(["--quiet", "--variant=minbase", "--dpkgopt=force-unsafe-io"]).args(without);
-            command.arg(format!("--include={packages}"));
-            command.arg("bookworm").arg(half).arg("http://deb.debian.org/debian");
-            command
-        });
-        docker.ok_args(&[
-            "import",
-            "--change",
-            "LABEL acceptance.kept=1",
-            &archive.display().to_string(),
-            name,
-        ]);
+        docker.ok(&format!("import {} {name}", fixtures::debian(packages).display()));
     }
     docker.ok(&format!("tag {name} {image}"));
 }
@@ -94,11 +64,6 @@ fn stand_in(bench: &Bench, image: &str, system: System, tools: Option<PathBuf>) 
         system.0,
         folder.display()
     ));
-}
-
-/// A folder with packages of conda-forge.
-fn conda(packages: &[&str]) -> PathBuf {
-    once(env!("CARGO_TARGET_TMPDIR"), &packages.join("-"), |half| download(half, packages))
 }
 
 /// Writes a source, and deploys it with a way to the registries. Fails unless it is taken for this kind.
@@ -146,7 +111,7 @@ fn node(bench: &Bench) {
 const text = `${require("ms")(require("./built.js"))} ${require("fs").existsSync(".env")}`;
 require("http").createServer((_, answer) => answer.end(text)).listen(process.env.PORT);
 "#;
-    stand_in(bench, "node:22-slim", PLAIN, Some(conda(&["nodejs=22"])));
+    stand_in(bench, "node:22-slim", PLAIN, Some(fixtures::conda(&["nodejs=22"])));
     let files = [
         ("package.json", PACKAGE),
         ("shop.js", PROGRAM),
@@ -159,7 +124,7 @@ require("http").createServer((_, answer) => answer.end(text)).listen(process.env
 
 fn python(bench: &Bench) {
     const PROGRAM: &str = "import flask\napp = flask.Flask('shop')\napp.get('/')(lambda: 'apples')\n";
-    stand_in(bench, "python:3-slim", PLAIN, Some(conda(&["python=3.13", "pip"])));
+    stand_in(bench, "python:3-slim", PLAIN, Some(fixtures::conda(&["python=3.13", "pip=26.2.1"])));
     let styles = r#"{"scripts": {"build": "tailwindcss"}}"#;
     let files = [("requirements.txt", "flask\n"), ("app.py", PROGRAM), ("package.json", styles)];
     deploy(bench, "Python with Flask", "8080:5000", &files);
@@ -175,7 +140,7 @@ conf.settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=['*'], SECRET_KEY='
 urlpatterns = [urls.path('', lambda request: http.HttpResponse('pears'))]
 application = get_wsgi_application()
 ";
-    stand_in(bench, "python:3-slim", PLAIN, Some(conda(&["python=3.13", "pip"])));
+    stand_in(bench, "python:3-slim", PLAIN, Some(fixtures::conda(&["python=3.13", "pip=26.2.1"])));
     deploy(bench, "Python with FastAPI", "8080", &[("pyproject.toml", PROJECT), ("main.py", API)]);
     assert_eq!(page(bench, "/"), "42");
     clear(bench);
@@ -199,7 +164,7 @@ fn pages(bench: &Bench) {
 fn built_pages(bench: &Bench) {
     const PACKAGE: &str =
         r#"{"scripts": {"start": "vite", "build": "vite build"}, "devDependencies": {"vite": "5"}}"#;
-    stand_in(bench, "node:22-slim", PLAIN, Some(conda(&["nodejs=22"])));
+    stand_in(bench, "node:22-slim", PLAIN, Some(fixtures::conda(&["nodejs=22"])));
     stand_in(bench, "nginx:alpine", PLAIN, None);
     let files = [
         ("package.json", PACKAGE),
@@ -240,7 +205,7 @@ fn main() {
     }
 }
 "#;
-    let sysroot = printed(Command::new("rustc").args(["--print", "sysroot"]));
+    let sysroot = wait::stdout(Command::new("rustc").args(["--print", "sysroot"]));
     stand_in(bench, "rust:1-slim", COMPILERS, Some(sysroot.into()));
     import(bench, PLAIN, "debian:stable-slim");
     deploy(bench, "Rust", "8080", &[("Cargo.toml", PACKAGE), ("src/main.rs", PROGRAM)]);
@@ -307,7 +272,7 @@ fn php(bench: &Bench) {
     // Packagist's packages come as such archives.
     bench.write("fruit.php", "<?php function fruit() { return 'dates'; }");
     let zip = ["-m", "zipfile", "-c", "fruit.zip", "fruit.php"];
-    printed(Command::new("python3").args(zip).current_dir(bench.nodes.path("app")));
+    wait::stdout(Command::new("python3").args(zip).current_dir(bench.nodes.path("app")));
     let files = [
         ("composer.json", COMPOSER),
         ("package.json", r#"{"scripts": {"build": "vite build"}}"#),

@@ -1,11 +1,11 @@
 //! Published ports: ranges, and where tools look for them.
 
-use crate::Bench;
-use acceptance::suite::Case;
+use crate::applications::Bench;
+use acceptance::suite::{Case, case, full};
 
 pub const CASES: &[Case<Bench>] = &[
-    ("the first free port of a range is taken, and stays", ranges),
-    ("inspections show the ports at which containers answer", inspections),
+    full("the first free port of a range is taken, and stays", ranges),
+    case("inspections show the ports at which containers answer", inspections),
 ];
 
 fn ranges(bench: &Bench) {

@@ -1,19 +1,19 @@
 //! What the command line chooses of an application: services, profiles and variables. And commands that only read.
 
-use crate::Bench;
+use crate::applications::Bench;
 use acceptance::cluster::SOON;
 use acceptance::programs::Programs;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::Value;
 
 pub const CASES: &[Case<Bench>] = &[
-    ("up takes a service with those that it needs, profiles and a file of variables", chosen),
-    ("images are pulled and files are converted without running anything", without_running),
+    case("up takes a service with those that it needs, profiles and a file of variables", chosen),
+    full("images are pulled and files are converted without running anything", without_running),
 ];
 
 /// Cases that are also run on three nodes.
-pub const EVERYWHERE: &[Case<Bench>] = &[("output is followed as it comes", followed)];
+pub const EVERYWHERE: &[Case<Bench>] = &[full("output is followed as it comes", followed)];
 
 fn chosen(bench: &Bench) {
     let file = bench.write(

@@ -1,26 +1,26 @@
 //! From a source to a running release, and back; an application in one file; sources that are watched.
 
-use crate::Bench;
+use crate::applications::Bench;
 use acceptance::cluster::SOON;
 use acceptance::docker::answer;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::process::Command;
 use std::time::Duration;
 
 pub const CASES: &[Case<Bench>] = &[
-    ("a source that is not understood gets a Dockerfile that would do", unknown),
-    ("an application moves in one file to a node without a network", package),
-    ("an application is published in a registry, and runs from there", publish),
-    ("a folder of a branch of a repository is deployed", repository),
+    case("a source that is not understood gets a Dockerfile that would do", unknown),
+    case("an application moves in one file to a node without a network", package),
+    case("an application is published in a registry, and runs from there", publish),
+    full("a folder of a branch of a repository is deployed", repository),
 ];
 
 /// Cases that are also run on three nodes.
 pub const EVERYWHERE: &[Case<Bench>] = &[
-    ("a folder becomes a release, and an earlier one comes back", releases),
-    ("a git push deploys", push),
-    ("changed sources are carried into the containers", watch),
-    ("each rule of a watch has its files and its action", rules),
+    case("a folder becomes a release, and an earlier one comes back", releases),
+    case("a git push deploys", push),
+    case("changed sources are carried into the containers", watch),
+    full("each rule of a watch has its files and its action", rules),
 ];
 
 const DOCKERFILE: &str = "FROM sample:1\nCOPY page /www/index.html\nEXPOSE 80\n\

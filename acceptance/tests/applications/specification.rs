@@ -1,17 +1,17 @@
 //! The keys of the Compose Specification that no other case needs: each one arrives where it acts.
 
-use crate::Bench;
-use acceptance::suite::Case;
+use crate::applications::Bench;
+use acceptance::suite::{Case, case};
 use serde_json::{Value, json};
 
 pub const CASES: &[Case<Bench>] = &[
-    ("limits, devices and namespaces arrive", limits),
-    ("programs, users, names and files arrive", programs),
-    ("services use what others have", company),
-    ("rules for updates, restarts and places arrive", rules),
-    ("networks have the addresses and options that were asked for", networks),
-    ("builds follow their settings", builds),
-    ("what has no effect is told with its line", told),
+    case("limits, devices and namespaces arrive", limits),
+    case("programs, users, names and files arrive", programs),
+    case("services use what others have", company),
+    case("rules for updates, restarts and places arrive", rules),
+    case("networks have the addresses and options that were asked for", networks),
+    case("builds follow their settings", builds),
+    case("what has no effect is told with its line", told),
 ];
 
 /// Compares the fields of a document with what they must be.
@@ -140,6 +140,7 @@ configs: {greeting: {content: 'I am {{.Task.Slot}}', template_driver: golang}}
 }
 
 fn company(bench: &Bench) {
+    bench.ensure_swarm();
     bench.nodes.docker(1).ok("network create -d overlay --attachable street");
     bench.nodes.docker(1).ok("run -d --name neighbour --network street sample:1");
     bench.up("services:

@@ -1,23 +1,24 @@
 //! An application starts in its order, and is updated without an interruption.
 
-use crate::Bench;
-use acceptance::suite::Case;
+use crate::applications::Bench;
+use acceptance::suite::{Case, case, full};
 use acceptance::traffic::{Ask, Traffic};
 use acceptance::{request, wait};
 use std::time::{Duration, Instant};
 
 pub const CASES: &[Case<Bench>] = &[
-    ("an application runs on a node in no cluster without an open port", without_a_port),
-    ("services start after those that they need", order),
-    ("an update loses no request", update),
-    ("a published port that no program uses holds nobody up", unused_port),
-    ("a bad version is taken back", bad_version),
-    ("an application stays when its node makes a swarm", becomes_a_swarm),
-    ("Docker's client scales a service, and nothing else changes", scaled_by_docker),
+    case("an application runs on a node in no cluster without an open port", without_a_port),
+    full("services start after those that they need", order),
+    case("an update loses no request", update),
+    full("a published port that no program uses holds nobody up", unused_port),
+    full("a bad version is taken back", bad_version),
+    full("an application stays when its node makes a swarm", becomes_a_swarm),
+    full("Docker's client scales a service, and nothing else changes", scaled_by_docker),
 ];
 
 /// Cases that are also run on three nodes.
-pub const EVERYWHERE: &[Case<Bench>] = &[("a service starts when others are healthy or done", conditions)];
+pub const EVERYWHERE: &[Case<Bench>] =
+    &[case("a service starts when others are healthy or done", conditions)];
 
 /// A web server that shows this text.
 pub fn site(text: &str) -> String {

@@ -1,16 +1,13 @@
 //! A step, or `git`, talks to the SSH agent of the client.
 
-#[allow(dead_code)]
-#[path = "../clients/packages.rs"]
-mod python;
-
-use crate::Bench;
-use crate::project::Project;
+use crate::builds::Bench;
+use crate::builds::project::Project;
+use crate::clients::packages as python;
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
 use acceptance::programs::Programs;
-use acceptance::suite::Case;
-use acceptance::{packages, wait};
+use acceptance::suite::{Case, case, full};
+use acceptance::wait;
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
@@ -20,10 +17,10 @@ use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("a_step_gets_answers_from_the_clients_agent", a_step_gets_answers_from_the_clients_agent),
-    ("the_socket_of_the_clients_agent_stays_as_it_is", the_socket_of_the_clients_agent_stays_as_it_is),
-    ("a_key_file_serves_in_place_of_an_agent", a_key_file_serves_in_place_of_an_agent),
-    ("git_logs_in_with_the_clients_key", git_logs_in_with_the_clients_key),
+    case("a_step_gets_answers_from_the_clients_agent", a_step_gets_answers_from_the_clients_agent),
+    full("the_socket_of_the_clients_agent_stays_as_it_is", the_socket_of_the_clients_agent_stays_as_it_is),
+    full("a_key_file_serves_in_place_of_an_agent", a_key_file_serves_in_place_of_an_agent),
+    full("git_logs_in_with_the_clients_key", git_logs_in_with_the_clients_key),
 ];
 
 /// Puts `ssh-add` with its libraries into a context, and makes a key beside it.
@@ -44,7 +41,7 @@ impl Asking {
         ));
         let asking = Self { project, keys: tempfile::tempdir().expect("a folder") };
         let mut gather = Command::new("sh");
-        packages::printed(gather.args(["-c", GATHER]).arg(asking.key()).current_dir(asking.project.path()));
+        wait::stdout(gather.args(["-c", GATHER]).arg(asking.key()).current_dir(asking.project.path()));
         asking
     }
 
@@ -59,7 +56,7 @@ impl Asking {
         let agent = Programs(vec![agent.expect("ssh-agent")]);
         let connect = || UnixStream::connect(&socket).map_err(|error| error.to_string());
         wait::until("the agent listens", Duration::from_secs(10), connect);
-        packages::printed(Command::new("ssh-add").arg(self.key()).env("SSH_AUTH_SOCK", &socket));
+        wait::stdout(Command::new("ssh-add").arg(self.key()).env("SSH_AUTH_SOCK", &socket));
         (agent, socket)
     }
 
@@ -133,7 +130,7 @@ fn git_logs_in_with_the_clients_key(bench: &Bench) {
     let files = Project::new("").with("shop.git/Dockerfile", &dockerfile).with("shop.git/f", "private");
     let script =
         "git init -qb main && git add . && git -c user.name=a -c user.email=a@example.org commit -qm first";
-    packages::printed(Command::new("sh").args(["-c", script]).current_dir(files.path().join("shop.git")));
+    wait::stdout(Command::new("sh").args(["-c", script]).current_dir(files.path().join("shop.git")));
     let serve = || {
         let mut server = Command::new("python3");
         server.args(["-Wignore", "-c", SERVER]).arg(asking.key().with_extension("pub"));

@@ -1,24 +1,27 @@
 //! Results of steps serve later builds, until somebody removes them.
 
-use crate::Bench;
-use crate::project::Project;
+use crate::builds::Bench;
+use crate::builds::project::Project;
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("only_what_has_changed_runs_again", only_what_has_changed_runs_again),
-    ("builds_at_the_same_time_share_their_steps", builds_at_the_same_time_share_their_steps),
-    ("the_cache_can_be_seen_and_removed", the_cache_can_be_seen_and_removed),
-    ("a_prune_takes_the_files_from_the_disk", a_prune_takes_the_files_from_the_disk),
-    ("caches_outside_the_node_save_the_steps_of_others", caches_outside_the_node_save_the_steps_of_others),
-    ("equal_inputs_give_equal_images", equal_inputs_give_equal_images),
-    ("a_prune_leaves_what_is_within_its_limits", a_prune_leaves_what_is_within_its_limits),
-    ("a_prune_makes_as_much_room_as_is_asked_for", a_prune_makes_as_much_room_as_is_asked_for),
+    case("only_what_has_changed_runs_again", only_what_has_changed_runs_again),
+    full("builds_at_the_same_time_share_their_steps", builds_at_the_same_time_share_their_steps),
+    case("the_cache_can_be_seen_and_removed", the_cache_can_be_seen_and_removed),
+    full("a_prune_takes_the_files_from_the_disk", a_prune_takes_the_files_from_the_disk),
+    case(
+        "caches_outside_the_node_save_the_steps_of_others",
+        caches_outside_the_node_save_the_steps_of_others,
+    ),
+    full("equal_inputs_give_equal_images", equal_inputs_give_equal_images),
+    full("a_prune_leaves_what_is_within_its_limits", a_prune_leaves_what_is_within_its_limits),
+    full("a_prune_makes_as_much_room_as_is_asked_for", a_prune_makes_as_much_room_as_is_asked_for),
 ];
 
 /// How often each step was cached, by its title.

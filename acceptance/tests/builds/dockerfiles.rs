@@ -6,23 +6,23 @@
 
 mod seen;
 
-use crate::Bench;
-use crate::project::Project;
+use crate::builds::Bench;
+use crate::builds::project::Project;
 use acceptance::bench::dockerd::Dockerd;
 use acceptance::docker::Docker;
 use acceptance::image::{Image, Rootfs};
-use acceptance::suite::Case;
-use acceptance::{newest, wait};
+use acceptance::suite::{Case, full};
+use acceptance::{forky, wait};
 use seen::Seen;
 use std::path::Path;
 use std::process::Command;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("words_are_read_as_by_buildkit", |bench| samples(bench, "words.txt")),
-    ("files_are_copied_as_by_buildkit", |bench| samples(bench, "copy.txt")),
-    ("commands_run_as_with_buildkit", |bench| samples(bench, "run.txt")),
-    ("images_are_configured_as_by_buildkit", |bench| samples(bench, "config.txt")),
+    full("words_are_read_as_by_buildkit", |bench| samples(bench, "words.txt")),
+    full("files_are_copied_as_by_buildkit", |bench| samples(bench, "copy.txt")),
+    full("commands_run_as_with_buildkit", |bench| samples(bench, "run.txt")),
+    full("images_are_configured_as_by_buildkit", |bench| samples(bench, "config.txt")),
 ];
 
 const TITLE: &str = "=== ";
@@ -60,7 +60,7 @@ fn samples(bench: &Bench, name: &str) {
 
 /// The text of a file with these samples.
 fn record<'a>(bench: &Bench, samples: impl Iterator<Item = &'a str>) -> String {
-    let tree = newest::docker().unwrap_or_else(|e| panic!("{e}"));
+    let tree = forky::docker();
     let netns = bench.nodes.playground().netns(1).unwrap_or_else(|e| panic!("{e}"));
     let dockerd =
         Dockerd::start_from(&tree, &netns, &bench.nodes.registry()).unwrap_or_else(|e| panic!("{e}"));

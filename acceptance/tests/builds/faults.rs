@@ -1,13 +1,13 @@
 //! Builds that are given up, or whose daemon dies, leave nothing behind.
 
-use crate::Bench;
-use crate::project::Project;
+use crate::builds::Bench;
+use crate::builds::project::Project;
 use acceptance::docker::Docker;
 use acceptance::made_registry::{Layer, MadeRegistry};
 use acceptance::nodes::IMAGE;
 use acceptance::programs::Programs;
 use acceptance::random::Random;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use rustix::process::{Pid, Signal, kill_process};
 use std::net::TcpListener;
@@ -17,14 +17,17 @@ use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("a_client_that_goes_ends_its_step_at_once", a_client_that_goes_ends_its_step_at_once),
-    ("a_build_goes_on_after_the_death_of_the_daemon", a_build_goes_on_after_the_death_of_the_daemon),
-    ("no_kill_of_the_daemon_leaves_half_a_step", no_kill_of_the_daemon_leaves_half_a_step),
-    ("a_registry_that_stalls_holds_nobody", a_registry_that_stalls_holds_nobody),
-    ("a_repository_that_stalls_is_left_with_its_client", a_repository_that_stalls_is_left_with_its_client),
-    ("a_step_that_forks_without_end_is_killed", a_step_that_forks_without_end_is_killed),
-    ("a_dockerfile_of_ten_megabytes_harms_nobody", a_dockerfile_of_ten_megabytes_harms_nobody),
-    (
+    case("a_client_that_goes_ends_its_step_at_once", a_client_that_goes_ends_its_step_at_once),
+    full("a_build_goes_on_after_the_death_of_the_daemon", a_build_goes_on_after_the_death_of_the_daemon),
+    full("no_kill_of_the_daemon_leaves_half_a_step", no_kill_of_the_daemon_leaves_half_a_step),
+    full("a_registry_that_stalls_holds_nobody", a_registry_that_stalls_holds_nobody),
+    full(
+        "a_repository_that_stalls_is_left_with_its_client",
+        a_repository_that_stalls_is_left_with_its_client,
+    ),
+    full("a_step_that_forks_without_end_is_killed", a_step_that_forks_without_end_is_killed).serial(),
+    full("a_dockerfile_of_ten_megabytes_harms_nobody", a_dockerfile_of_ten_megabytes_harms_nobody),
+    full(
         "a_context_that_changes_while_it_is_copied_is_an_error",
         a_context_that_changes_while_it_is_copied_is_an_error,
     ),

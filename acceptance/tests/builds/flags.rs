@@ -1,10 +1,10 @@
 //! The flags of `docker build` act, and buildx's other commands answer.
 
-use crate::Bench;
-use crate::project::Project;
+use crate::builds::Bench;
+use crate::builds::project::Project;
 use acceptance::nodes::IMAGE;
 use acceptance::programs::Programs;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::{http, wait};
 use std::path::Path;
 use std::process::Command;
@@ -12,19 +12,22 @@ use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("flags_shape_the_steps", flags_shape_the_steps),
-    (
+    full("flags_shape_the_steps", flags_shape_the_steps),
+    full(
         "an_insecure_step_has_more_capabilities_if_it_is_allowed",
         an_insecure_step_has_more_capabilities_if_it_is_allowed,
     ),
-    ("an_old_client_limits_its_steps_and_names_a_cache", an_old_client_limits_its_steps_and_names_a_cache),
-    ("steps_run_below_the_given_cgroup", steps_run_below_the_given_cgroup),
-    ("questions_are_answered_without_a_build", questions_are_answered_without_a_build),
-    ("a_result_goes_to_several_places_or_none", a_result_goes_to_several_places_or_none),
-    ("a_step_has_the_nodes_network_if_it_is_allowed", a_step_has_the_nodes_network_if_it_is_allowed),
-    ("a_foreign_step_says_what_to_install", a_foreign_step_says_what_to_install),
-    ("buildx_shows_the_builder", buildx_shows_the_builder),
-    ("progress_has_each_form", progress_has_each_form),
+    full(
+        "an_old_client_limits_its_steps_and_names_a_cache",
+        an_old_client_limits_its_steps_and_names_a_cache,
+    ),
+    full("steps_run_below_the_given_cgroup", steps_run_below_the_given_cgroup),
+    case("questions_are_answered_without_a_build", questions_are_answered_without_a_build),
+    full("a_result_goes_to_several_places_or_none", a_result_goes_to_several_places_or_none),
+    full("a_step_has_the_nodes_network_if_it_is_allowed", a_step_has_the_nodes_network_if_it_is_allowed),
+    full("a_foreign_step_says_what_to_install", a_foreign_step_says_what_to_install),
+    full("buildx_shows_the_builder", buildx_shows_the_builder),
+    full("progress_has_each_form", progress_has_each_form),
 ];
 
 fn has(text: &str, parts: &[&str]) {

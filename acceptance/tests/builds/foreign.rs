@@ -1,15 +1,20 @@
 //! Steps for another processor run in the emulator that the kernel has for it.
 
-use crate::Bench;
-use crate::project::Project;
-use acceptance::suite::Case;
-use acceptance::{packages, wait};
+use crate::builds::Bench;
+use crate::builds::project::Project;
+use acceptance::suite::{Case, full, require};
+use acceptance::{fixtures, wait};
 use std::path::Path;
 use std::process::Command;
 
 /// The cases.
-pub const CASES: &[Case<Bench>] =
-    &[("a_foreign_step_runs_in_the_hosts_emulator", a_foreign_step_runs_in_the_hosts_emulator)];
+pub const CASES: &[Case<Bench>] = &[full(
+    "a_foreign_step_runs_in_the_hosts_emulator",
+    a_foreign_step_runs_in_the_hosts_emulator,
+)
+.requires(|| {
+    require(Path::new(HANDLERS).exists(), "this kernel has no binfmt_misc").and(fixtures::micromamba())
+})];
 
 const HANDLERS: &str = "/proc/sys/fs/binfmt_misc";
 const NAME: &str = "gantry-acceptance-arm64";
@@ -31,18 +36,18 @@ struct Handler {
 
 impl Handler {
     fn register(bench: &Bench) -> Self {
-        let fetch = |half: &Path| {
+        let fetch = |path: &Path| {
             let mut command = Command::new("sh");
-            command.args(["-c", FETCH]).arg(half);
+            command.args(["-c", FETCH]).arg(path);
             command
         };
-        let folder = packages::once(env!("CARGO_TARGET_TMPDIR"), "qemu-arm64", fetch);
+        let folder = fixtures::built_by("qemu-arm64", fetch);
         let emulator = folder.join("usr/bin/qemu-aarch64-static");
         let handler = Self { holder: bench.nodes.playground().node(1).expect("the node").holder() };
         // With the flag F the kernel opens the emulator now, and does not look for it in the image.
         let rule = format!(":{NAME}:M::{MAGIC}:{MASK}:{}:F", emulator.display());
         // A run that was killed may have left its handler.
-        packages::printed(&mut handler.on_node(&format!(
+        wait::stdout(&mut handler.on_node(&format!(
             "set -e; mount -t binfmt_misc none {HANDLERS}; cd {HANDLERS}
              [ ! -e {NAME} ] || echo -1 >{NAME}; printf %s '{rule}' >register"
         )));
@@ -98,10 +103,6 @@ fn program(text: &str) -> Vec<u8> {
 }
 
 fn a_foreign_step_runs_in_the_hosts_emulator(bench: &Bench) {
-    if !Path::new(HANDLERS).exists() {
-        println!("  skipped: this kernel has no binfmt_misc");
-        return;
-    }
     let _handler = Handler::register(bench);
     let project = Project::new("FROM scratch\nCOPY --chmod=755 program /\nRUN [\"/program\"]\n");
     std::fs::write(project.path().join("program"), program("said by arm64\n")).expect("the program");

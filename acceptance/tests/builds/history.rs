@@ -1,11 +1,11 @@
 //! `docker buildx history` shows builds that run, and those that have ended, also after the death of the daemon.
 
-use crate::Bench;
-use crate::project::Project;
+use crate::builds::Bench;
+use crate::builds::project::Project;
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
 use acceptance::programs::Programs;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,10 +14,10 @@ use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("the_history_outlives_the_daemon", the_history_outlives_the_daemon),
-    ("the_history_shows_a_build_that_runs", the_history_shows_a_build_that_runs),
-    ("no_record_has_the_command_line_of_the_client", no_record_has_the_command_line_of_the_client),
-    ("no_excerpt_of_a_dockerfile_has_a_login", no_excerpt_of_a_dockerfile_has_a_login),
+    full("the_history_outlives_the_daemon", the_history_outlives_the_daemon),
+    case("the_history_shows_a_build_that_runs", the_history_shows_a_build_that_runs),
+    full("no_record_has_the_command_line_of_the_client", no_record_has_the_command_line_of_the_client),
+    full("no_excerpt_of_a_dockerfile_has_a_login", no_excerpt_of_a_dockerfile_has_a_login),
 ];
 
 const SOON: Duration = Duration::from_secs(30);

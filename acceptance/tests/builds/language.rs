@@ -1,21 +1,21 @@
 //! What a Dockerfile says becomes an image.
 
-use crate::Bench;
-use crate::project::Project;
+use crate::builds::Bench;
+use crate::builds::project::Project;
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("stages_give_files_to_each_other", stages_give_files_to_each_other),
-    ("all_clients_build_the_same_image", all_clients_build_the_same_image),
-    ("the_configuration_is_what_the_dockerfile_says", the_configuration_is_what_the_dockerfile_says),
-    ("archives_and_texts_become_files", archives_and_texts_become_files),
-    ("mounts_of_a_step_leave_nothing_in_the_image", mounts_of_a_step_leave_nothing_in_the_image),
-    ("a_mistake_is_shown_in_its_line", a_mistake_is_shown_in_its_line),
-    ("a_dockerfile_has_its_own_list_of_ignored_files", a_dockerfile_has_its_own_list_of_ignored_files),
-    ("only_dockers_front_end_can_be_named", only_dockers_front_end_can_be_named),
-    ("stages_can_form_a_long_chain", stages_can_form_a_long_chain),
+    case("stages_give_files_to_each_other", stages_give_files_to_each_other),
+    case("all_clients_build_the_same_image", all_clients_build_the_same_image),
+    case("the_configuration_is_what_the_dockerfile_says", the_configuration_is_what_the_dockerfile_says),
+    full("archives_and_texts_become_files", archives_and_texts_become_files),
+    case("mounts_of_a_step_leave_nothing_in_the_image", mounts_of_a_step_leave_nothing_in_the_image),
+    case("a_mistake_is_shown_in_its_line", a_mistake_is_shown_in_its_line),
+    full("a_dockerfile_has_its_own_list_of_ignored_files", a_dockerfile_has_its_own_list_of_ignored_files),
+    full("only_dockers_front_end_can_be_named", only_dockers_front_end_can_be_named),
+    full("stages_can_form_a_long_chain", stages_can_form_a_long_chain),
 ];
 
 fn stages_give_files_to_each_other(bench: &Bench) {

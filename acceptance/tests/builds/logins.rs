@@ -1,21 +1,21 @@
 //! Builds pull from and push to a registry that wants a password.
 
-use crate::Bench;
-use crate::project::Project;
-use crate::remote::archive;
+use crate::builds::Bench;
+use crate::builds::project::Project;
+use crate::builds::remote::archive;
 use acceptance::docker::Docker;
 use acceptance::http;
 use acceptance::nodes::IMAGE;
 use acceptance::private_registry::{PASSWORD, PrivateRegistry};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use serde_json::json;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("a_build_has_the_logins_of_its_client", a_build_has_the_logins_of_its_client),
-    ("a_build_has_the_logins_of_its_request", a_build_has_the_logins_of_its_request),
+    full("a_build_has_the_logins_of_its_client", a_build_has_the_logins_of_its_client),
+    case("a_build_has_the_logins_of_its_request", a_build_has_the_logins_of_its_request),
 ];
 
 /// What the registry's client says of a request without a login.

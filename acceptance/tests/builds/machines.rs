@@ -1,21 +1,21 @@
 //! Two nodes, each with its own daemon and files, build the same thing.
 
-use crate::Bench;
-use crate::project::Project;
+use crate::builds::Bench;
+use crate::builds::project::Project;
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use acceptance::wait;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("two_nodes_build_equal_images_from_equal_inputs", two_nodes_build_equal_images_from_equal_inputs),
-    ("a_node_uses_the_cache_that_another_has_written", a_node_uses_the_cache_that_another_has_written),
+    full("two_nodes_build_equal_images_from_equal_inputs", two_nodes_build_equal_images_from_equal_inputs),
+    full("a_node_uses_the_cache_that_another_has_written", a_node_uses_the_cache_that_another_has_written),
 ];
 
 /// Two nodes, and the name of an image in their registry.
 fn pair() -> (Nodes, String) {
-    let nodes = Nodes::up("bpair", 2);
+    let nodes = Nodes::up(2);
     let base = format!("{}/{IMAGE}", nodes.registry());
     nodes.import_sample(1);
     nodes.docker(1).ok(&format!("tag {IMAGE} {base}"));

@@ -1,10 +1,10 @@
 //! Where the result of a build can go.
 
-use crate::Bench;
-use crate::project::Project;
+use crate::builds::Bench;
+use crate::builds::project::Project;
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -16,26 +16,26 @@ const PACKAGES: &str = "https://spdx.dev/Document";
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("results_become_files_of_the_client", results_become_files_of_the_client),
-    ("images_become_archives_that_can_be_loaded", images_become_archives_that_can_be_loaded),
-    ("another_compression_gives_a_warning", another_compression_gives_a_warning),
-    (
+    case("results_become_files_of_the_client", results_become_files_of_the_client),
+    full("images_become_archives_that_can_be_loaded", images_become_archives_that_can_be_loaded),
+    full("another_compression_gives_a_warning", another_compression_gives_a_warning),
+    full(
         "an_image_becomes_a_folder_with_which_a_build_begins",
         an_image_becomes_a_folder_with_which_a_build_begins,
     ),
-    ("an_image_is_pushed_to_the_clusters_registry", an_image_is_pushed_to_the_clusters_registry),
-    ("a_pushed_image_says_how_it_was_made", a_pushed_image_says_how_it_was_made),
-    (
+    case("an_image_is_pushed_to_the_clusters_registry", an_image_is_pushed_to_the_clusters_registry),
+    case("a_pushed_image_says_how_it_was_made", a_pushed_image_says_how_it_was_made),
+    full(
         "an_image_that_is_pushed_later_still_says_how_it_was_made",
         an_image_that_is_pushed_later_still_says_how_it_was_made,
     ),
-    ("what_has_no_effect_is_told", what_has_no_effect_is_told),
-    ("the_client_says_whether_platforms_have_folders", the_client_says_whether_platforms_have_folders),
-    ("each_output_has_its_own_names", each_output_has_its_own_names),
-    ("an_archive_has_all_platforms", an_archive_has_all_platforms),
-    ("a_loaded_image_is_a_cache", a_loaded_image_is_a_cache),
-    ("a_client_learns_the_image", a_client_learns_the_image),
-    ("images_for_several_platforms_leave_together", images_for_several_platforms_leave_together),
+    full("what_has_no_effect_is_told", what_has_no_effect_is_told),
+    full("the_client_says_whether_platforms_have_folders", the_client_says_whether_platforms_have_folders),
+    full("each_output_has_its_own_names", each_output_has_its_own_names),
+    case("an_archive_has_all_platforms", an_archive_has_all_platforms),
+    full("a_loaded_image_is_a_cache", a_loaded_image_is_a_cache),
+    full("a_client_learns_the_image", a_client_learns_the_image),
+    full("images_for_several_platforms_leave_together", images_for_several_platforms_leave_together),
 ];
 
 fn results_become_files_of_the_client(bench: &Bench) {

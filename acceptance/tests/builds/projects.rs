@@ -1,21 +1,19 @@
 //! Real projects, built from start to end. Their packages come from the registries of their languages.
 
-use crate::Bench;
-use crate::project::Project;
-use crate::proxy::Proxy;
-use acceptance::packages::{download, once, printed};
-use acceptance::suite::Case;
-use acceptance::wait;
-use std::path::PathBuf;
+use crate::builds::Bench;
+use crate::builds::project::Project;
+use crate::builds::proxy::Proxy;
+use acceptance::suite::{Case, full};
+use acceptance::{fixtures, wait};
 use std::process::Command;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("a_rust_service_is_compiled_with_crates", a_rust_service_is_compiled_with_crates),
-    ("a_node_application_gets_packages_from_npm", a_node_application_gets_packages_from_npm),
-    ("a_python_application_gets_packages_from_pypi", a_python_application_gets_packages_from_pypi),
-    ("an_image_gets_debian_packages", an_image_gets_debian_packages),
+    full("a_rust_service_is_compiled_with_crates", a_rust_service_is_compiled_with_crates),
+    full("a_node_application_gets_packages_from_npm", a_node_application_gets_packages_from_npm),
+    full("a_python_application_gets_packages_from_pypi", a_python_application_gets_packages_from_pypi),
+    full("an_image_gets_debian_packages", an_image_gets_debian_packages),
 ];
 
 /// Authorities that this machine trusts. The registries may be behind a cache with its own.
@@ -62,7 +60,7 @@ fn main() {
 }
 "#;
     import_debian(bench);
-    let sysroot = printed(Command::new("rustc").args(["--print", "sysroot"]));
+    let sysroot = wait::stdout(Command::new("rustc").args(["--print", "sysroot"]));
     let rust = format!("--build-context rust-bin={sysroot}/bin --build-context rust-lib={sysroot}/lib");
     let project = Project::new(DOCKERFILE).with("Cargo.toml", PACKAGE).with("src/main.rs", PROGRAM);
     let told = build(bench, &project, &rust);
@@ -94,7 +92,7 @@ const ms = require("ms");
 require("http").createServer((_, answer) => answer.end(`open for ${ms("8 hours")} ms`)).listen(80);
 "#;
     import_debian(bench);
-    let node = format!("--build-context node={}", toolchain(&["nodejs=22"]).display());
+    let node = format!("--build-context node={}", fixtures::conda(&["nodejs=22"]).display());
     let project = Project::new(DOCKERFILE)
         .with("package.json", r#"{"dependencies": {"ms": "2"}}"#)
         .with("shop.js", PROGRAM);
@@ -122,7 +120,8 @@ CMD ["python3", "shop.py"]
 "#;
     const PROGRAM: &str = "import markupsafe\nprint('apples', markupsafe.escape('& pears'))\n";
     import_debian(bench);
-    let python = format!("--build-context python={}", toolchain(&["python=3.13", "pip"]).display());
+    let python =
+        format!("--build-context python={}", fixtures::conda(&["python=3.13", "pip=26.2.1"]).display());
     let project = Project::new(DOCKERFILE).with("requirements.txt", "markupsafe\n").with("shop.py", PROGRAM);
     build(bench, &project, &python);
     assert_eq!(bench.docker().ok("run --rm shop"), "apples &amp; pears");
@@ -182,23 +181,5 @@ fn served(bench: &Bench) -> String {
 
 /// Gives the node the image `debian:12`.
 fn import_debian(bench: &Bench) {
-    bench.docker().ok(&format!("import {} debian:12", debian().display()));
-}
-
-/// An archive with the smallest Debian that has apt. It is made once.
-fn debian() -> PathBuf {
-    once(env!("CARGO_TARGET_TMPDIR"), "debian-12.tar", |half| {
-        // These are half of all files, and some disks are slow to delete files.
-        let without =
-            ["doc", "locale", "man"].map(|name| format!("--dpkgopt=path-exclude=/usr/share/{name}/*"));
-        let mut command = Command::new("mmdebstrap");
-        command.args(["--quiet", "--variant=minbase", "--dpkgopt=force-unsafe-io"]).args(without);
-        command.arg("bookworm").arg(half).arg("http://deb.debian.org/debian");
-        command
-    })
-}
-
-/// A folder with packages of conda-forge. It is downloaded once.
-fn toolchain(packages: &[&str]) -> PathBuf {
-    once(env!("CARGO_TARGET_TMPDIR"), &packages.join("-"), |half| download(half, packages))
+    bench.docker().ok(&format!("import {} debian:12", fixtures::debian("apt").display()));
 }

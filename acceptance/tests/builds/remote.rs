@@ -1,10 +1,10 @@
 //! Contexts that are no folder on the daemon's machine.
 
-use crate::Bench;
-use crate::project::Project;
+use crate::builds::Bench;
+use crate::builds::project::Project;
 use acceptance::docker::{Answer, answer};
 use acceptance::nodes::{IMAGE, Nodes, Setup};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::{certificates, http, wait};
 use serde_json::Value;
 use std::process::{Child, Command, Stdio};
@@ -12,20 +12,23 @@ use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("a_context_is_a_repository_a_url_or_the_input", a_context_is_a_repository_a_url_or_the_input),
-    ("bake_reads_a_remote_definition", bake_reads_a_remote_definition),
-    ("debians_client_names_a_repository_or_a_url", debians_client_names_a_repository_or_a_url),
-    (
+    full("a_context_is_a_repository_a_url_or_the_input", a_context_is_a_repository_a_url_or_the_input),
+    case("bake_reads_a_remote_definition", bake_reads_a_remote_definition),
+    full("debians_client_names_a_repository_or_a_url", debians_client_names_a_repository_or_a_url),
+    full(
         "debians_client_uploads_a_context_beside_its_secrets",
         debians_client_uploads_a_context_beside_its_secrets,
     ),
-    (
+    full(
         "a_request_without_a_session_gets_buildkits_messages",
         a_request_without_a_session_gets_buildkits_messages,
     ),
-    ("gantry_has_all_its_flags_over_tls", gantry_has_all_its_flags_over_tls),
-    ("gantry_has_all_its_flags_with_an_archive_as_input", gantry_has_all_its_flags_with_an_archive_as_input),
-    ("gantry_has_all_its_flags_with_a_url", gantry_has_all_its_flags_with_a_url),
+    full("gantry_has_all_its_flags_over_tls", gantry_has_all_its_flags_over_tls),
+    full(
+        "gantry_has_all_its_flags_with_an_archive_as_input",
+        gantry_has_all_its_flags_with_an_archive_as_input,
+    ),
+    full("gantry_has_all_its_flags_with_a_url", gantry_has_all_its_flags_with_a_url),
 ];
 
 const GIT: &str = "git://127.0.0.1:9419/shop.git";
@@ -207,7 +210,7 @@ fn gantry_has_all_its_flags_over_tls(_: &Bench) {
              --tlscert={keys}/{name}.crt --tlskey={keys}/{name}.key"
         )
     };
-    let nodes = Setup::new("btls", 1).flags(&tls("server").split(' ').collect::<Vec<_>>()).up();
+    let nodes = Setup::new(1).flags(&tls("server").split(' ').collect::<Vec<_>>()).up();
     nodes.import_sample(1);
     let project = Project::new(&needy()).with("f", "own ");
     has_all_its_flags(&nodes, |flags| {

@@ -1,20 +1,20 @@
 //! What only the client has: secrets, agents, further contexts, other builds.
 
-use crate::Bench;
-use crate::project::Project;
+use crate::builds::Bench;
+use crate::builds::project::Project;
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::process::Command;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("a_secret_is_seen_by_its_step_only", a_secret_is_seen_by_its_step_only),
-    ("contexts_can_have_names", contexts_can_have_names),
-    ("a_file_that_is_missing_may_be_ignored", a_file_that_is_missing_may_be_ignored),
-    ("projects_that_look_alike_keep_their_files", projects_that_look_alike_keep_their_files),
-    ("bake_builds_targets_from_each_other", bake_builds_targets_from_each_other),
-    ("compose_builds_and_runs_an_application", compose_builds_and_runs_an_application),
+    case("a_secret_is_seen_by_its_step_only", a_secret_is_seen_by_its_step_only),
+    full("contexts_can_have_names", contexts_can_have_names),
+    full("a_file_that_is_missing_may_be_ignored", a_file_that_is_missing_may_be_ignored),
+    full("projects_that_look_alike_keep_their_files", projects_that_look_alike_keep_their_files),
+    case("bake_builds_targets_from_each_other", bake_builds_targets_from_each_other),
+    case("compose_builds_and_runs_an_application", compose_builds_and_runs_an_application),
 ];
 
 fn a_secret_is_seen_by_its_step_only(bench: &Bench) {

@@ -1,18 +1,22 @@
 //! A cache outside the node saves the stages that an image only copies from.
 
-use crate::Bench;
-use crate::project::Project;
+use crate::builds::Bench;
+use crate::builds::project::Project;
 use acceptance::docker::Docker;
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
+use acceptance::wait;
 use std::process::Command;
 
 /// The cases.
 pub const CASES: &[Case<Bench>] = &[
-    ("a_cache_without_a_stage_saves_it_until_it_changes", a_cache_without_a_stage_saves_it_until_it_changes),
-    ("an_image_has_files_of_one_run_of_a_stage", an_image_has_files_of_one_run_of_a_stage),
-    ("a_stage_on_the_node_counts_before_a_cache", a_stage_on_the_node_counts_before_a_cache),
-    ("only_mode_max_has_the_layers_of_other_stages", only_mode_max_has_the_layers_of_other_stages),
+    full(
+        "a_cache_without_a_stage_saves_it_until_it_changes",
+        a_cache_without_a_stage_saves_it_until_it_changes,
+    ),
+    full("an_image_has_files_of_one_run_of_a_stage", an_image_has_files_of_one_run_of_a_stage),
+    case("a_stage_on_the_node_counts_before_a_cache", a_stage_on_the_node_counts_before_a_cache),
+    full("only_mode_max_has_the_layers_of_other_stages", only_mode_max_has_the_layers_of_other_stages),
 ];
 
 /// A step that runs says its name. The image has the numbers that they have drawn.
@@ -128,7 +132,7 @@ fn only_mode_max_has_the_layers_of_other_stages(bench: &Bench) {
     let has_source = |name: &str| {
         let mut search = Command::new("sh");
         search.args(["-c", "zcat -f \"$0\"/blobs/sha256/* | grep -c private-source; true", &place(name)]);
-        acceptance::packages::printed(&mut search) != "0"
+        wait::stdout(&mut search) != "0"
     };
     let max = |name: &str| format!("--cache-to type=local,mode=max,dest={}", place(name));
     let from = |name: &str| format!("--cache-from type=local,src={}", place(name));

@@ -5,7 +5,7 @@ use super::expected::{Outcome, compare};
 use super::images::Kind;
 use super::lab::Lab;
 use super::packages;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full, require};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -13,17 +13,16 @@ use std::time::Duration;
 /// The environment variable that names a checkout of dockerode. The checkout contains dockerode's own tests.
 const CHECKOUT: &str = "DOCKERODE_CHECKOUT";
 
-/// The cases.
-pub fn cases() -> Vec<Case<()>> {
-    let mut cases: Vec<Case<()>> = vec![
-        ("dockerode_works_as_documented", dockerode_works_as_documented),
-        ("dockerode_compose_passes_its_own_tests", dockerode_compose_passes_its_own_tests),
-    ];
-    if std::env::var_os(CHECKOUT).is_some() {
-        cases.push(("dockerode_passes_its_own_tests", dockerode_passes_its_own_tests));
-    }
-    cases
-}
+pub const CASES: &[Case<()>] = &[
+    full("dockerode_works_as_documented", dockerode_works_as_documented),
+    full("dockerode_compose_passes_its_own_tests", dockerode_compose_passes_its_own_tests),
+    full("dockerode_passes_its_own_tests", dockerode_passes_its_own_tests).requires(|| {
+        require(
+            std::env::var_os(CHECKOUT).is_some(),
+            "dockerode's package has no tests: set DOCKERODE_CHECKOUT to a checkout",
+        )
+    }),
+];
 
 const IMAGES: &[(&str, Kind)] = &[
     ("ubuntu:latest", Kind::Bash),
@@ -53,7 +52,7 @@ fn dockerode_passes_its_own_tests(_: &()) {
 }
 
 fn run(folder: &Path, tests: &str, flags: &[&str]) -> Vec<Outcome> {
-    let lab = Lab::new("node", IMAGES);
+    let lab = Lab::new(IMAGES);
     let packages = packages::node();
     let reporter = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/record.js");
     let mut mocha = Command::new("node");

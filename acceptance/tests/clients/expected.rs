@@ -44,11 +44,6 @@ fn listed(list: &str) -> BTreeMap<&str, &str> {
     tests
 }
 
-/// Whether a list names a test.
-pub fn is_listed(list: &str, test: &str) -> bool {
-    listed(list).contains_key(test)
-}
-
 /// Whether a list says that a test is not run.
 pub fn is_left_out(list: &str, test: &str) -> bool {
     listed(list).get(test).is_some_and(|reason| reason.starts_with(LEFT_OUT))

@@ -23,8 +23,8 @@ pub struct Lab {
 
 impl Lab {
     /// Starts a node and gives it the images.
-    pub fn new(name: &str, images: &[(&str, Kind)]) -> Self {
-        let nodes = Setup::new(name, 1).flags(&[images::FLAG]).up();
+    pub fn new(images: &[(&str, Kind)]) -> Self {
+        let nodes = Setup::new(1).flags(&[images::FLAG]).up();
         let mirror = Mirror::start(&nodes, images);
         // Without a configuration, docker-py writes its contexts to the working directory, where the next run
         // would find them.
@@ -98,7 +98,7 @@ impl Lab {
     /// The file with the output of the client's test runner. It is kept for debugging.
     fn log(&self) -> PathBuf {
         let name = self.nodes.docker(1).socket().parent().and_then(Path::file_name).unwrap_or_default();
-        let name = format!("clients-{}.log", name.to_string_lossy());
-        Path::new(env!("CARGO_TARGET_TMPDIR")).join(name)
+        let name = format!("{}-clients-{}.log", std::process::id(), name.to_string_lossy());
+        acceptance::artifact(&name)
     }
 }

@@ -7,7 +7,7 @@ use super::expected::{self, Outcome};
 use super::images::Kind;
 use super::lab::Lab;
 use acceptance::nodes::gantry;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -50,10 +50,7 @@ const IMAGES: &[(&str, Kind)] = &[
 /// How long one test may take.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// The case. It is there only if cases are chosen by name, because a run of all tests takes it last, if time is left.
-pub fn cases() -> &'static [Case<()>] {
-    if std::env::args().len() > 1 { &[("moby_passes_its_own_tests", moby_passes_its_own_tests)] } else { &[] }
-}
+pub const CASES: &[Case<()>] = &[full("moby_passes_its_own_tests", moby_passes_its_own_tests).serial()];
 
 fn moby_passes_its_own_tests(_: &()) {
     let (integration, choice) = (programs::compiled(PACKAGES), std::env::var(CHOICE).ok());
@@ -62,7 +59,7 @@ fn moby_passes_its_own_tests(_: &()) {
         Some(words) => words.split(',').any(|word| test.contains(word)),
         None => !expected::is_left_out(list, test),
     };
-    let lab = Lab::new("moby", IMAGES);
+    let lab = Lab::new(IMAGES);
     let stand_ins = put_dockerd_stand_in(&lab);
     let mut outcomes = Vec::new();
     for package in PACKAGES {
@@ -74,17 +71,9 @@ fn moby_passes_its_own_tests(_: &()) {
             tests.map(|name| (name, format!("{package} {name}"))).filter(|it| is_chosen(&it.1))
         {
             let place = if ON_THE_NODE.contains(&name) { Place::Node } else { Place::Apart };
-            let attempt = || {
-                let said = run(&lab, &folder, &format!("-test.run=^{name}$"), place, &stand_ins);
-                choice.iter().for_each(|_| println!("## {test}\n{said}"));
-                trouble(name, &said)
-            };
-            let mut trouble = attempt();
-            // Many of them wait for fixed times, which a busy machine may miss.
-            if let Some(why) = trouble.take_if(|_| !expected::is_listed(list, &test)) {
-                println!("  {test} gets a second try: {why}");
-                trouble = attempt();
-            }
+            let said = run(&lab, &folder, &format!("-test.run=^{name}$"), place, &stand_ins);
+            choice.iter().for_each(|_| println!("## {test}\n{said}"));
+            let trouble = trouble(name, &said);
             outcomes.push(Outcome { test, trouble });
         }
         println!("  moby: {package} has run");

@@ -4,7 +4,7 @@ use super::expected::{Outcome, compare};
 use super::images::Kind;
 use super::lab::Lab;
 use super::packages;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
@@ -12,8 +12,8 @@ use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<()>] = &[
-    ("docker_py_passes_its_own_tests", docker_py_passes_its_own_tests),
-    ("aiodocker_passes_its_own_tests", aiodocker_passes_its_own_tests),
+    full("docker_py_passes_its_own_tests", docker_py_passes_its_own_tests),
+    full("aiodocker_passes_its_own_tests", aiodocker_passes_its_own_tests),
 ];
 
 const FOR_DOCKER_PY: &[(&str, Kind)] = &[
@@ -39,15 +39,14 @@ const LIMIT: Duration = Duration::from_secs(240);
 fn docker_py_passes_its_own_tests(_: &()) {
     let source = packages::python_source("docker==7.0.0");
     let files = test_files(&source, "tests/integration", "_test.py");
-    let outcomes =
-        spread("py", FOR_DOCKER_PY, files, &|lab, file| lab.run(&source, pytest().arg(file), LIMIT));
+    let outcomes = spread(FOR_DOCKER_PY, files, &|lab, file| lab.run(&source, pytest().arg(file), LIMIT));
     compare("docker-py", &outcomes, include_str!("docker-py.txt"));
 }
 
 fn aiodocker_passes_its_own_tests(_: &()) {
     let source = packages::python_source("aiodocker==0.27.0");
     let files = test_files(&source, "tests", ".py");
-    let outcomes = spread("aio", FOR_AIODOCKER, files, &|lab, file| {
+    let outcomes = spread(FOR_AIODOCKER, files, &|lab, file| {
         let mut tests = pytest();
         // aiodocker's settings require a pytest plug-in that measures coverage. One of its libraries warns
         // about another.
@@ -68,19 +67,18 @@ fn aiodocker_passes_its_own_tests(_: &()) {
 
 /// Distributes test files over several nodes, because each test expects to have its node to itself.
 fn spread(
-    name: &str,
     images: &[(&str, Kind)],
     files: Vec<PathBuf>,
     run: &(dyn Fn(&Lab, &Path) -> Vec<Outcome> + Sync),
 ) -> Vec<Outcome> {
     let files = Mutex::new(files);
     let next = || files.lock().unwrap_or_else(|e| panic!("{e}")).pop();
-    let work = |number: u32| {
-        let lab = Lab::new(&format!("{name}{number}"), images);
+    let work = || {
+        let lab = Lab::new(images);
         std::iter::from_fn(next).flat_map(|file| run(&lab, &file)).collect::<Vec<Outcome>>()
     };
     std::thread::scope(|scope| {
-        let workers: Vec<_> = (1..=NODES).map(|number| scope.spawn(move || work(number))).collect();
+        let workers: Vec<_> = (1..=NODES).map(|_| scope.spawn(work)).collect();
         let ended = workers.into_iter().map(std::thread::ScopedJoinHandle::join);
         ended
             .flat_map(|made| made.unwrap_or_else(|_| panic!("a part of the tests did not end as it should")))
@@ -125,7 +123,7 @@ case \"$*\" in
 esac
 ",
         super::lab::TCP,
-        acceptance::docker::executable()
+        acceptance::docker::executable().display()
     );
     lab.put_program("docker", &script)
 }

@@ -2,14 +2,14 @@
 
 use acceptance::cluster::SOON;
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("autolock_asks_for_the_key_after_a_restart", autolock_asks_for_the_key_after_a_restart),
-    ("a_new_unlock_key_replaces_the_old_one", a_new_unlock_key_replaces_the_old_one),
-    ("without_autolock_a_manager_starts_by_itself", without_autolock_a_manager_starts_by_itself),
+    case("autolock_asks_for_the_key_after_a_restart", autolock_asks_for_the_key_after_a_restart),
+    full("a_new_unlock_key_replaces_the_old_one", a_new_unlock_key_replaces_the_old_one),
+    full("without_autolock_a_manager_starts_by_itself", without_autolock_a_manager_starts_by_itself),
 ];
 
 /// The node whose daemon is killed. It need not be the leader.

@@ -2,18 +2,18 @@
 
 use acceptance::cluster::SOON;
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("three_managers_one_leader", three_managers_one_leader),
-    ("join_tokens_are_shown_and_rotate", join_tokens_are_shown_and_rotate),
-    ("node_labels_availability_inspect", node_labels_availability_inspect),
-    ("demote_and_promote", demote_and_promote),
-    ("swarm_update_and_info", swarm_update_and_info),
-    ("a_second_init_and_a_wrong_token_are_refused", a_second_init_and_a_wrong_token_are_refused),
-    ("secrets_and_configs_reach_tasks", secrets_and_configs_reach_tasks),
+    full("three_managers_one_leader", three_managers_one_leader),
+    case("join_tokens_are_shown_and_rotate", join_tokens_are_shown_and_rotate),
+    full("node_labels_availability_inspect", node_labels_availability_inspect),
+    full("demote_and_promote", demote_and_promote),
+    full("swarm_update_and_info", swarm_update_and_info),
+    full("a_second_init_and_a_wrong_token_are_refused", a_second_init_and_a_wrong_token_are_refused),
+    case("secrets_and_configs_reach_tasks", secrets_and_configs_reach_tasks),
 ];
 
 fn three_managers_one_leader(nodes: &Nodes) {

@@ -2,13 +2,13 @@
 
 use acceptance::cluster::{SOON, image};
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("a_manager_leaves_and_is_removed", a_manager_leaves_and_is_removed),
-    ("it_joins_again_by_the_printed_line_and_works", it_joins_again_by_the_printed_line_and_works),
+    case("a_manager_leaves_and_is_removed", a_manager_leaves_and_is_removed),
+    full("it_joins_again_by_the_printed_line_and_works", it_joins_again_by_the_printed_line_and_works),
 ];
 
 /// The third node leaves, and the others remove it from the cluster.

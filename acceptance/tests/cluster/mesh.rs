@@ -2,18 +2,18 @@
 
 use acceptance::cluster::{SOON, image, values};
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    (
+    case(
         "every_node_answers_for_all_tasks_and_keeps_the_client",
         every_node_answers_for_all_tasks_and_keeps_the_client,
     ),
-    ("a_node_reaches_all_tasks_through_another_node", a_node_reaches_all_tasks_through_another_node),
-    ("host_mode_answers_only_where_it_runs", host_mode_answers_only_where_it_runs),
-    ("ports_come_and_go_with_updates", ports_come_and_go_with_updates),
+    full("a_node_reaches_all_tasks_through_another_node", a_node_reaches_all_tasks_through_another_node),
+    full("host_mode_answers_only_where_it_runs", host_mode_answers_only_where_it_runs),
+    full("ports_come_and_go_with_updates", ports_come_and_go_with_updates),
 ];
 
 fn every_node_answers_for_all_tasks_and_keeps_the_client(nodes: &Nodes) {

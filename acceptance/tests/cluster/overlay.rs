@@ -2,24 +2,27 @@
 
 use acceptance::cluster::{SOON, image, values};
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("overlay_create_ls_inspect_rm", overlay_create_ls_inspect_rm),
-    ("a_service_is_reached_by_name_from_every_node", a_service_is_reached_by_name_from_every_node),
-    ("a_service_has_addresses_of_both_families", a_service_has_addresses_of_both_families),
-    ("plain_containers_join_and_find_each_other", plain_containers_join_and_find_each_other),
-    (
+    full("overlay_create_ls_inspect_rm", overlay_create_ls_inspect_rm),
+    case("a_service_is_reached_by_name_from_every_node", a_service_is_reached_by_name_from_every_node),
+    full("a_service_has_addresses_of_both_families", a_service_has_addresses_of_both_families),
+    full("plain_containers_join_and_find_each_other", plain_containers_join_and_find_each_other),
+    full(
         "an_address_that_cannot_be_had_is_refused_with_the_reason",
         an_address_that_cannot_be_had_is_refused_with_the_reason,
     ),
-    ("a_vip_follows_its_tasks", a_vip_follows_its_tasks),
-    ("tasks_are_found_by_the_host_names_that_they_have", tasks_are_found_by_the_host_names_that_they_have),
-    ("dnsrr_answers_with_the_tasks", dnsrr_answers_with_the_tasks),
-    ("large_packets_pass", large_packets_pass),
-    ("services_have_addresses_of_the_lan", services_have_addresses_of_the_lan),
+    full("a_vip_follows_its_tasks", a_vip_follows_its_tasks),
+    full(
+        "tasks_are_found_by_the_host_names_that_they_have",
+        tasks_are_found_by_the_host_names_that_they_have,
+    ),
+    full("dnsrr_answers_with_the_tasks", dnsrr_answers_with_the_tasks),
+    full("large_packets_pass", large_packets_pass),
+    full("services_have_addresses_of_the_lan", services_have_addresses_of_the_lan),
 ];
 
 fn a_service_has_addresses_of_both_families(nodes: &Nodes) {

@@ -3,12 +3,12 @@
 use acceptance::cluster::{SOON, image};
 use acceptance::nodes::Nodes;
 use acceptance::private_registry::{PASSWORD, PrivateRegistry};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case};
 use acceptance::wait;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] =
-    &[("credentials_of_a_service_reach_its_nodes", credentials_of_a_service_reach_its_nodes)];
+    &[case("credentials_of_a_service_reach_its_nodes", credentials_of_a_service_reach_its_nodes)];
 
 fn credentials_of_a_service_reach_its_nodes(nodes: &Nodes) {
     let registry = PrivateRegistry::start(nodes, 5443);

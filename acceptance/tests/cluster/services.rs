@@ -2,39 +2,39 @@
 
 use acceptance::cluster::{SOON, image, remove, running};
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::{Duration, Instant};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("create_converges_ps_shows_tasks_rm_removes", create_converges_ps_shows_tasks_rm_removes),
-    (
+    full("create_converges_ps_shows_tasks_rm_removes", create_converges_ps_shows_tasks_rm_removes),
+    full(
         "a_service_without_a_name_gets_one_as_containers_do",
         a_service_without_a_name_gets_one_as_containers_do,
     ),
-    ("scale_up_and_down", scale_up_and_down),
-    (
+    full("scale_up_and_down", scale_up_and_down),
+    full(
         "tasks_that_are_removed_while_they_are_made_leave_nothing",
         tasks_that_are_removed_while_they_are_made_leave_nothing,
     ),
-    ("global_services_run_on_every_node", global_services_run_on_every_node),
-    ("constraints_and_preferences_place", constraints_and_preferences_place),
-    ("a_task_that_cannot_be_placed_says_why", a_task_that_cannot_be_placed_says_why),
-    ("a_task_that_cannot_start_says_why", a_task_that_cannot_start_says_why),
-    ("limits_environment_mounts_reach_the_container", limits_environment_mounts_reach_the_container),
-    ("templates_reach_secrets_configs_and_volumes", templates_reach_secrets_configs_and_volumes),
-    ("services_use_the_network_of_the_node", services_use_the_network_of_the_node),
-    (
+    case("global_services_run_on_every_node", global_services_run_on_every_node),
+    full("constraints_and_preferences_place", constraints_and_preferences_place),
+    case("a_task_that_cannot_be_placed_says_why", a_task_that_cannot_be_placed_says_why),
+    full("a_task_that_cannot_start_says_why", a_task_that_cannot_start_says_why),
+    full("limits_environment_mounts_reach_the_container", limits_environment_mounts_reach_the_container),
+    full("templates_reach_secrets_configs_and_volumes", templates_reach_secrets_configs_and_volumes),
+    full("services_use_the_network_of_the_node", services_use_the_network_of_the_node),
+    full(
         "an_image_that_is_not_there_is_tried_at_the_restart_delay",
         an_image_that_is_not_there_is_tried_at_the_restart_delay,
     ),
-    ("restart_policy_makes_new_tasks", restart_policy_makes_new_tasks),
-    ("a_job_is_waited_for", a_job_is_waited_for),
-    ("logs_come_from_all_nodes", logs_come_from_all_nodes),
-    ("health_checks_gate_running", health_checks_gate_running),
-    ("draining_moves_tasks_without_a_gap", draining_moves_tasks_without_a_gap),
-    ("bad_specifications_are_refused", bad_specifications_are_refused),
+    full("restart_policy_makes_new_tasks", restart_policy_makes_new_tasks),
+    case("a_job_is_waited_for", a_job_is_waited_for),
+    case("logs_come_from_all_nodes", logs_come_from_all_nodes),
+    full("health_checks_gate_running", health_checks_gate_running),
+    case("draining_moves_tasks_without_a_gap", draining_moves_tasks_without_a_gap),
+    full("bad_specifications_are_refused", bad_specifications_are_refused),
 ];
 
 fn create_converges_ps_shows_tasks_rm_removes(nodes: &Nodes) {

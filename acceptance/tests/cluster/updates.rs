@@ -2,31 +2,31 @@
 
 use acceptance::cluster::{SOON, image, values};
 use acceptance::nodes::{Nodes, client_of};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::traffic::{Ask, Traffic};
 use acceptance::{request, wait};
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("update_replaces_and_rollback_returns", update_replaces_and_rollback_returns),
-    (
+    full("update_replaces_and_rollback_returns", update_replaces_and_rollback_returns),
+    full(
         "what_is_built_and_pushed_replaces_the_tasks_of_another_node",
         what_is_built_and_pushed_replaces_the_tasks_of_another_node,
     ),
-    ("a_failing_update_pauses", a_failing_update_pauses),
-    ("a_failing_update_rolls_back", a_failing_update_rolls_back),
-    ("start_first_keeps_answering", start_first_keeps_answering),
-    (
+    full("a_failing_update_pauses", a_failing_update_pauses),
+    case("a_failing_update_rolls_back", a_failing_update_rolls_back),
+    case("start_first_keeps_answering", start_first_keeps_answering),
+    full(
         "requests_are_finished_by_the_tasks_that_are_replaced",
         requests_are_finished_by_the_tasks_that_are_replaced,
     ),
-    ("no_connection_hangs_while_a_service_is_updated", no_connection_hangs_while_a_service_is_updated),
-    (
+    full("no_connection_hangs_while_a_service_is_updated", no_connection_hangs_while_a_service_is_updated),
+    full(
         "an_update_that_never_gets_healthy_leaves_the_very_same_tasks",
         an_update_that_never_gets_healthy_leaves_the_very_same_tasks,
     ),
-    ("an_update_out_of_sequence_is_refused", an_update_out_of_sequence_is_refused),
+    full("an_update_out_of_sequence_is_refused", an_update_out_of_sequence_is_refused),
 ];
 
 fn version(nodes: &Nodes, service: &str) -> String {

@@ -1,18 +1,18 @@
 //! SIGKILL to a daemon in a cluster: its tasks keep running and are not replaced.
 
-use crate::watched::{Eye, Watched};
+use crate::cluster_faults::watched::{Eye, Watched};
 use acceptance::cluster::{SOON, running, values};
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("a_killed_daemon_keeps_its_tasks", a_killed_daemon_keeps_its_tasks),
-    ("daemons_that_die_are_not_called_blocked_ports", daemons_that_die_are_not_called_blocked_ports),
-    ("no_request_fails_while_nodes_are_drained", no_request_fails_while_nodes_are_drained),
+    full("a_killed_daemon_keeps_its_tasks", a_killed_daemon_keeps_its_tasks),
+    case("daemons_that_die_are_not_called_blocked_ports", daemons_that_die_are_not_called_blocked_ports),
+    full("no_request_fails_while_nodes_are_drained", no_request_fails_while_nodes_are_drained),
 ];
 
 fn a_killed_daemon_keeps_its_tasks(nodes: &Nodes) {

@@ -1,20 +1,20 @@
 //! Loss of managers: of one, of two, and of one permanently.
 
-use crate::watched::Watched;
+use crate::cluster_faults::watched::Watched;
 use acceptance::cluster::{SOON, running, values};
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::{Duration, Instant};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    (
+    full(
         "one_of_three_managers_lost_others_write_within_5_s",
         one_of_three_managers_lost_others_write_within_5_s,
     ),
-    ("two_lost_reads_go_on_and_writes_fail_at_once", two_lost_reads_go_on_and_writes_fail_at_once),
-    ("a_node_that_dies_is_replaced_by_the_others", a_node_that_dies_is_replaced_by_the_others),
+    full("two_lost_reads_go_on_and_writes_fail_at_once", two_lost_reads_go_on_and_writes_fail_at_once),
+    case("a_node_that_dies_is_replaced_by_the_others", a_node_that_dies_is_replaced_by_the_others),
 ];
 
 /// The number of the leading node, as node `ask` reports it.

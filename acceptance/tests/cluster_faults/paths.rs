@@ -1,21 +1,21 @@
 //! Broken paths between nodes: they are reported within seconds, and no outdated state remains when they
 //! heal.
 
-use crate::watched::Watched;
+use crate::cluster_faults::watched::Watched;
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use acceptance::wait;
 use std::time::{Duration, Instant};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("a_blocked_vxlan_port_is_named", a_blocked_vxlan_port_is_named),
-    ("an_underlay_mtu_that_is_too_small_is_named", an_underlay_mtu_that_is_too_small_is_named),
-    (
+    full("a_blocked_vxlan_port_is_named", a_blocked_vxlan_port_is_named),
+    full("an_underlay_mtu_that_is_too_small_is_named", an_underlay_mtu_that_is_too_small_is_named),
+    full(
         "two_nodes_cut_off_from_each_other_heal_without_stale_names",
         two_nodes_cut_off_from_each_other_heal_without_stale_names,
     ),
-    ("a_path_that_flaps_leaves_no_stale_names", a_path_that_flaps_leaves_no_stale_names),
+    full("a_path_that_flaps_leaves_no_stale_names", a_path_that_flaps_leaves_no_stale_names),
 ];
 
 /// Ten seconds to report the path, plus the time that a busy machine needs to answer the queries.

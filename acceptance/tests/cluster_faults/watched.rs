@@ -24,7 +24,7 @@ impl<'a> Watched<'a> {
     pub fn new(nodes: &'a Nodes, service: Wanted<'a>) -> Self {
         let (name, count) = (service.name().to_owned(), service.count());
         // No guard removes this network: a node that is down at the end of the case may still have a
-        // container in it. The reset before the next case removes it.
+        // container in it.
         nodes.docker(1).ok(&format!("network create -d overlay --attachable {name}-net"));
         let service = service.network(&format!("{name}-net")).create();
         let eyes = (1..=3).map(|number| Eye::open(nodes, &name, number)).collect();

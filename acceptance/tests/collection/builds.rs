@@ -1,11 +1,12 @@
 //! Builds that need more than the disk has.
 
-use crate::{MB, Server};
-use acceptance::suite::Case;
+use crate::collection::{MB, Server};
+use acceptance::suite::{Case, case};
 use acceptance::wait;
 use std::time::Duration;
 
-pub const CASES: &[Case<()>] = &[("a build that fills the disk says so and gives the room back", too_large)];
+pub const CASES: &[Case<()>] =
+    &[case("a build that fills the disk says so and gives the room back", too_large)];
 
 fn too_large((): &()) {
     let (server, project) = (Server::start(64, ""), tempfile::tempdir().expect("a folder"));

@@ -1,17 +1,17 @@
 //! Rotated logs are compressed, and read as if they were not.
 
-use crate::Server;
+use crate::collection::Server;
 use acceptance::cluster::SOON;
 use acceptance::docker::Docker;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub const CASES: &[Case<()>] = &[
-    ("old logs are compressed, and read like new ones", |()| compressed()),
-    ("a log has no hole while it rotates, is compressed, and the daemon is killed", |()| under_fire()),
+    case("old logs are compressed, and read like new ones", |()| compressed()),
+    full("a log has no hole while it rotates, is compressed, and the daemon is killed", |()| under_fire()),
 ];
 
 fn log_path(docker: &Docker, container: &str) -> PathBuf {

@@ -1,18 +1,18 @@
 //! What goes, what stays, and what the user is told.
 
-use crate::{MB, Server, busybox, exists, has, setup};
+use crate::collection::{MB, Server, busybox, exists, has, setup};
 use acceptance::cluster::SOON;
 use acceptance::docker::Docker;
 use acceptance::made_registry::{Layer, MadeRegistry};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::{http, wait};
 use serde_json::json;
 
 pub const CASES: &[Case<()>] = &[
-    ("what is old goes, and what somebody wants stays with a reason", |()| by_age()),
-    ("a pull makes room first, also while a build runs", |()| room_for_a_pull()),
-    ("a disk that others fill is told of early, and loses nothing of today", |()| warning()),
-    ("a worker keeps what services, jobs and releases may need again", |()| on_a_worker()),
+    full("what is old goes, and what somebody wants stays with a reason", |()| by_age()),
+    case("a pull makes room first, also while a build runs", |()| room_for_a_pull()),
+    full("a disk that others fill is told of early, and loses nothing of today", |()| warning()),
+    full("a worker keeps what services, jobs and releases may need again", |()| on_a_worker()),
 ];
 
 /// Everything is old at once, but only a command collects.

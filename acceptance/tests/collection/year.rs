@@ -4,17 +4,17 @@
 //! images are needed every day, one every week, and one by a service without tasks. `GANTRY_YEAR=1` plays all days on a disk
 //! of 2 GB. Otherwise it is six weeks on an eighth of that.
 
-use crate::{MB, Server, exists};
+use crate::collection::{MB, Server, exists};
 use acceptance::bench::api::call;
 use acceptance::docker::Docker;
 use acceptance::made_registry::{Layer, MadeRegistry};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub const CASES: &[Case<()>] =
-    &[("in a year of a CI server the disk never fills, and nothing wanted is pulled twice", |()| play())];
+    &[full("in a year of a CI server the disk never fills, and nothing wanted is pulled twice", |()| play())];
 
 const RUNNERS: usize = 2;
 const JOBS_OF_A_RUNNER: usize = 5;

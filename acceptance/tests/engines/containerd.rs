@@ -1,9 +1,9 @@
 //! containerd with its own client ctr. Its runc shim calls our runtime.
 
-use crate::Engines;
+use crate::engines::Engines;
 use acceptance::docker::Answer;
 use acceptance::pen::{Pen, finish};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::{image, terminal, wait};
 use std::path::Path;
 use std::process::Command;
@@ -11,11 +11,11 @@ use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Engines>] = &[
-    ("containerd_runs_and_gives_output_and_exit_code", runs_and_gives_output_and_exit_code),
-    ("containerd_execs_in_a_running_task", execs_in_a_running_task),
-    ("containerd_terminals_reach_run_and_exec", terminals_reach_run_and_exec),
-    ("containerd_pauses_measures_and_kills", pauses_measures_and_kills),
-    ("containerd_maps_ids_limits_and_filters", maps_ids_limits_and_filters),
+    case("containerd_runs_and_gives_output_and_exit_code", runs_and_gives_output_and_exit_code),
+    full("containerd_execs_in_a_running_task", execs_in_a_running_task),
+    full("containerd_terminals_reach_run_and_exec", terminals_reach_run_and_exec),
+    full("containerd_pauses_measures_and_kills", pauses_measures_and_kills),
+    full("containerd_maps_ids_limits_and_filters", maps_ids_limits_and_filters),
 ];
 
 /// The name that images from docker.io get.

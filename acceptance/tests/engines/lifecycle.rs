@@ -1,10 +1,10 @@
 //! The lifecycle of a container in dockerd and Podman: run, exec, logs, stop, restart, pause, health checks.
 
-use crate::engine::{Engine, IMAGE, Kind};
+use crate::engines::engine::{Engine, IMAGE, Kind};
 use acceptance::wait;
 use std::time::{Duration, Instant};
 
-crate::for_both! {
+crate::engines::for_both! {
     exit_code_and_both_outputs_come_back,
     a_program_that_is_not_there_or_not_executable_has_its_own_exit_code,
     input_reaches_the_program,

@@ -1,8 +1,8 @@
 //! Resource limits in dockerd and Podman: set, changed, reported and enforced.
 
-use crate::engine::{Engine, IMAGE, Kind};
+use crate::engines::engine::{Engine, IMAGE, Kind};
 
-crate::for_both! {
+crate::engines::for_both! {
     limits_are_set_and_changed,
     statistics_show_use_and_limit,
     too_much_memory_kills,

@@ -1,19 +1,19 @@
 //! Features that Podman has and Docker lacks: pods, a user namespace for each container, engines of
 //! unprivileged users.
 
-use crate::Engines;
-use crate::engine::IMAGE;
-use acceptance::suite::Case;
+use crate::engines::Engines;
+use crate::engines::engine::IMAGE;
+use acceptance::suite::{Case, full};
 
 /// The cases.
 pub const CASES: &[Case<Engines>] = &[
-    ("podman_maps_ids_into_a_user_namespace", maps_ids_into_a_user_namespace),
-    ("podman_pods_share_namespaces", pods_share_namespaces),
-    ("rootless_podman_runs_a_program_to_its_end", rootless_runs_to_the_end),
-    ("rootless_podman_maps_the_users_ids", rootless_maps_ids),
-    ("rootless_podman_keeps_a_container_through_its_life", rootless_life),
-    ("rootless_podman_gives_a_terminal", rootless_terminal),
-    ("rootless_podman_has_no_right_over_the_host", rootless_rights),
+    full("podman_maps_ids_into_a_user_namespace", maps_ids_into_a_user_namespace),
+    full("podman_pods_share_namespaces", pods_share_namespaces),
+    full("rootless_podman_runs_a_program_to_its_end", rootless_runs_to_the_end),
+    full("rootless_podman_maps_the_users_ids", rootless_maps_ids),
+    full("rootless_podman_keeps_a_container_through_its_life", rootless_life),
+    full("rootless_podman_gives_a_terminal", rootless_terminal),
+    full("rootless_podman_has_no_right_over_the_host", rootless_rights),
 ];
 
 fn maps_ids_into_a_user_namespace(engines: &Engines) {

@@ -1,9 +1,9 @@
 //! Privileges in dockerd and Podman: users, capabilities, read-only root file systems, shared namespaces,
 //! privileged containers.
 
-use crate::engine::{Engine, IMAGE, Kind};
+use crate::engines::engine::{Engine, IMAGE, Kind};
 
-crate::for_both! {
+crate::engines::for_both! {
     a_read_only_root_stays_so,
     user_and_groups_are_as_asked,
     capabilities_are_dropped_and_added,

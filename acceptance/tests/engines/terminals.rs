@@ -1,8 +1,8 @@
 //! Terminals in dockerd and Podman: the runtime sends the master side to a console socket.
 
-use crate::engine::{Engine, IMAGE};
+use crate::engines::engine::{Engine, IMAGE};
 
-crate::for_both! {
+crate::engines::for_both! {
     run_it_has_a_terminal,
     exec_it_has_a_terminal,
     a_terminal_has_the_users_size,

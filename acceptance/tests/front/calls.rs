@@ -1,25 +1,25 @@
 //! gRPC, with a real client and a real server.
 
-use crate::{certificates, python};
+use crate::front::{certificates, python};
 use acceptance::cluster::SOON;
 use acceptance::nodes::Nodes;
-use acceptance::packages::printed;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case};
 use acceptance::wait;
 
-pub const CASES: &[Case<Nodes>] = &[("gRPC calls of each kind go through, with and without TLS", each_kind)];
+pub const CASES: &[Case<Nodes>] =
+    &[case("gRPC calls of each kind go through, with and without TLS", each_kind)];
 
 fn each_kind(nodes: &Nodes) {
     let calls = python::service(nodes, "calls", "calls.py");
     let labels = "--label gantry.http.host=calls.example --label gantry.http.scheme=h2c";
     let _calls = calls.flags(labels).flags("--label gantry.http.port=50051").create();
     let address = nodes.address(2).to_string();
-    wait::until("the host is known", SOON, || match crate::ask(nodes, 2, "calls.example", "") {
+    wait::until("the host is known", SOON, || match crate::front::ask(nodes, 2, "calls.example", "") {
         Err(why) if why.contains("404") => Err(why),
         _ => Ok(()),
     });
-    printed(python::visit("calls.py").args([&address, "calls.example"]));
+    wait::stdout(python::visit("calls.py").args([&address, "calls.example"]));
     let certificate = certificates::bring(nodes, "calls.example");
-    printed(python::visit("calls.py").args([&address, "calls.example"]).arg(certificate));
+    wait::stdout(python::visit("calls.py").args([&address, "calls.example"]).arg(certificate));
     nodes.docker(1).ok("secret rm calls.example");
 }

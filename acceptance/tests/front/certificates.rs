@@ -1,11 +1,11 @@
 //! Certificates: ordered from a real ACME server (pebble), or brought by the user.
 
-use crate::answers;
+use crate::front::answers;
 use acceptance::cluster::{SOON, with_image};
 use acceptance::nodes::{Nodes, Setup};
 use acceptance::programs::Programs;
-use acceptance::suite::Case;
-use acceptance::{newest, wait};
+use acceptance::suite::{Case, case, full};
+use acceptance::{forky, wait};
 use rcgen::{CertificateParams, KeyPair};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -21,9 +21,9 @@ pub const DNS: &str = "127.0.0.1:8055";
 const LONG: u32 = 90 * 86_400;
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("certificates come by themselves, and requests without TLS are sent on", by_themselves),
-    ("a certificate comes by TLS-ALPN-01 where port 80 is closed", by_alpn),
-    ("a certificate that the user brings is used", brought),
+    case("certificates come by themselves, and requests without TLS are sent on", by_themselves),
+    full("a certificate comes by TLS-ALPN-01 where port 80 is closed", by_alpn),
+    full("a certificate that the user brings is used", brought),
 ];
 
 fn write(path: &Path, text: &str) {
@@ -35,7 +35,7 @@ fn write(path: &Path, text: &str) {
 /// Starts pebble on the first node, and a DNS server for which every host is node 2. Its certificates are good for `life`
 /// seconds.
 pub fn pebble(nodes: &Nodes, life: u32) -> Programs {
-    let tree = newest::programs("pebble", &["pebble"], "usr/bin/pebble").unwrap_or_else(|e| panic!("{e}"));
+    let tree = forky::unpacked("pebble", &["pebble"]);
     let key = KeyPair::generate().expect("a key");
     let params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("a host");
     let certificate = params.self_signed(&key).expect("a certificate");
@@ -112,7 +112,7 @@ fn by_themselves(nodes: &Nodes) {
             wait::that(issuer.contains("Pebble"), format!("{issuer}\n{}", log(nodes)))
         });
     }
-    let sent = crate::ask(nodes, 3, "www.shop.example", "x");
+    let sent = crate::front::ask(nodes, 3, "www.shop.example", "x");
     assert!(sent.as_ref().is_err_and(|why| why.contains("308")), "{sent:?}");
     let docker = nodes.docker(1);
     assert_eq!(docker.ok("config ls -q"), "", "the proof is gone");
@@ -125,14 +125,14 @@ fn by_themselves(nodes: &Nodes) {
 
 fn by_alpn(_: &Nodes) {
     let flags = ["--acme-email=admin@shop.example", "--acme-server", PEBBLE, "--front-listen=off"];
-    let nodes = &with_image(Setup::new("alpn", 2).flags(&flags).up());
+    let nodes = &with_image(Setup::new(2).flags(&flags).up());
     let _servers = pebble(nodes, LONG);
     let _shop = nodes.service("shop").flags("--label gantry.http.host=www.shop.example").create();
     wait::until("there is a certificate", 2 * SOON, || {
         let issuer = issuer(nodes, 2, "www.shop.example")?;
         wait::that(issuer.contains("Pebble"), format!("{issuer}\n{}", log(nodes)))
     });
-    assert!(crate::ask(nodes, 2, "www.shop.example", "").is_err_and(|why| why.contains("refused")));
+    assert!(crate::front::ask(nodes, 2, "www.shop.example", "").is_err_and(|why| why.contains("refused")));
 }
 
 fn log(nodes: &Nodes) -> String {

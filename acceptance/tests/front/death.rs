@@ -1,14 +1,15 @@
 //! A node whose power goes off while people ask the others.
 
-use crate::{answers, asks, failed};
+use crate::front::{answers, asks, failed};
 use acceptance::cluster::SOON;
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use acceptance::traffic::Traffic;
 use acceptance::wait;
 use std::time::Instant;
 
-pub const CASES: &[Case<Nodes>] = &[("no request fails once the managers know that a node is dead", dies)];
+pub const CASES: &[Case<Nodes>] =
+    &[full("no request fails once the managers know that a node is dead", dies)];
 
 /// Docker's default.
 const HEARTBEAT: &str = "swarm update --dispatcher-heartbeat 5s";

@@ -1,20 +1,20 @@
 //! Functions: a container for each call.
 
-use crate::told;
+use crate::front::told;
 use acceptance::cluster::SOON;
 use acceptance::nodes::Nodes;
 use acceptance::request::{get_at, get_within, post_at};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("a function answers each call in a container of its own", own_container),
-    ("a CGI program sees the request and decides about the answer", cgi),
-    ("calls that fail, hang or are too many are answered", failures),
-    ("a function's containers wait for calls, and calls survive its end", warm),
-    ("functions are called while their daemon restarts", restarted_daemon),
+    full("a function answers each call in a container of its own", own_container),
+    case("a CGI program sees the request and decides about the answer", cgi),
+    full("calls that fail, hang or are too many are answered", failures),
+    full("a function's containers wait for calls, and calls survive its end", warm),
+    full("functions are called while their daemon restarts", restarted_daemon),
 ];
 
 /// Where a node takes calls. Other threads can use it.

@@ -1,17 +1,17 @@
 //! Odd requests, as people send them who want a proxy and the service behind it to disagree. nginx and haproxy show what
 //! can be expected of a proxy.
 
-use crate::{answers, python};
+use crate::front::{answers, python};
 use acceptance::cluster::SOON;
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use acceptance::{request, wait};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 pub const CASES: &[Case<Nodes>] =
-    &[("a service sees no other requests than the router, whatever a client writes", same_requests)];
+    &[full("a service sees no other requests than the router, whatever a client writes", same_requests)];
 
 /// A request that nobody answers or refuses within this time waits for more.
 const SILENCE: Duration = Duration::from_millis(500);

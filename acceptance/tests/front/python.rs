@@ -1,8 +1,8 @@
 //! Real servers and clients in Python. The servers run in containers of an image with Debian's Python, the clients outside
 //! of the cluster, both from the programs beside this file.
 
+use acceptance::fixtures;
 use acceptance::nodes::Nodes;
-use acceptance::packages::once;
 use acceptance::service::Wanted;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,23 +15,23 @@ const IMAGE: &str = "python:3";
 const BESIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/front");
 
 fn packages() -> PathBuf {
-    once(env!("CARGO_TARGET_TMPDIR"), &PACKAGES.join("-"), |half| {
+    fixtures::built_by("grpc-websockets", |path| {
         let mut command = Command::new("python3");
         command.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]);
         // Debian 12 has this version, on the machine and in the image.
         command.args(["--root-user-action=ignore", "--only-binary=:all:", "--python-version=3.11"]);
-        command.arg("--target").arg(half).args(PACKAGES);
+        command.arg("--target").arg(path).args(PACKAGES);
         command
     })
 }
 
 fn debian() -> PathBuf {
-    once(env!("CARGO_TARGET_TMPDIR"), "debian-python.tar", |half| {
+    fixtures::built_by("debian-python.tar", |path| {
         let mut command = Command::new("mmdebstrap");
         command.args(["--quiet", "--variant=extract", PROGRAMS]);
         // nginx looks for its user.
         command.arg("--extract-hook=echo root:x:0:0::/: > $1/etc/passwd && echo root:x:0: > $1/etc/group");
-        command.arg("bookworm").arg(half).arg("http://deb.debian.org/debian");
+        command.arg("bookworm").arg(path).arg("http://deb.debian.org/debian");
         command
     })
 }
@@ -41,8 +41,8 @@ pub fn image(nodes: &Nodes) -> &'static str {
     let docker = nodes.docker(1);
     if docker.try_run(["image", "inspect", IMAGE]).code != 0 {
         let archive = debian().display().to_string();
-        let kept = ["import", "-c", "LABEL acceptance.kept=1", "-c", "STOPSIGNAL SIGKILL"];
-        docker.ok_args(&[&kept[..], &["-c", "ENV PYTHONPATH=/packages", &archive, IMAGE]].concat());
+        let import = ["import", "-c", "STOPSIGNAL SIGKILL"];
+        docker.ok_args(&[&import[..], &["-c", "ENV PYTHONPATH=/packages", &archive, IMAGE]].concat());
     }
     IMAGE
 }

@@ -1,16 +1,16 @@
 //! Certificates of the ACME server near their end: a newer one comes in time, or the old one stays.
 
-use crate::certificates::{AUTHORITY, DNS, issuer, pebble};
-use crate::python;
+use crate::front::certificates::{AUTHORITY, DNS, issuer, pebble};
+use crate::front::python;
 use acceptance::cluster::SOON;
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use acceptance::wait;
 use std::io::Write;
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("a certificate is renewed before it ends, and no request fails", renewed),
-    ("without an ACME server that gives a new one, the old certificate stays, and it is said why", stays),
+    full("a certificate is renewed before it ends, and no request fails", renewed),
+    full("without an ACME server that gives a new one, the old certificate stays, and it is said why", stays),
 ];
 
 fn has_one(nodes: &Nodes, node: usize, host: &str) -> Result<(), String> {

@@ -1,21 +1,21 @@
 //! Services whose number of tasks follows their requests.
 
-use crate::{answers, ask, told};
+use crate::front::{answers, ask, told};
 use acceptance::cluster::{SOON, image, values};
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::traffic::{Ask, Traffic};
 use acceptance::{request, wait};
 use std::time::{Duration, Instant};
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("a service that nobody calls has no task, and the first request brings one", to_zero_and_back),
-    ("a service grows with its requests, and shrinks when they end", grows_and_shrinks),
-    ("a connection wakes a service, by its port and by its name", woken_by_a_connection),
-    ("a service grows with the processor time of its tasks", grows_with_processor_time),
-    ("a figure of the user decides, and without it nothing is removed", follows_a_figure),
-    ("a schedule has tasks ready in time", ready_in_time),
-    ("a wrong policy is refused", refused),
+    case("a service that nobody calls has no task, and the first request brings one", to_zero_and_back),
+    case("a service grows with its requests, and shrinks when they end", grows_and_shrinks),
+    full("a connection wakes a service, by its port and by its name", woken_by_a_connection),
+    full("a service grows with the processor time of its tasks", grows_with_processor_time),
+    full("a figure of the user decides, and without it nothing is removed", follows_a_figure),
+    full("a schedule has tasks ready in time", ready_in_time),
+    full("a wrong policy is refused", refused),
 ];
 
 fn number(nodes: &Nodes, service: &str) -> u64 {

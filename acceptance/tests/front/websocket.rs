@@ -1,15 +1,15 @@
 //! WebSocket, with a real client and real servers.
 
-use crate::python;
+use crate::front::python;
 use acceptance::cluster::SOON;
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case};
 use acceptance::wait;
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
 pub const CASES: &[Case<Nodes>] =
-    &[("a WebSocket carries large messages, and lives on while another task is removed", lives_on)];
+    &[case("a WebSocket carries large messages, and lives on while another task is removed", lives_on)];
 
 fn lives_on(nodes: &Nodes) {
     let chat = python::service(nodes, "chat", "websocket.py").replicas(2);

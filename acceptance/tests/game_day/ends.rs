@@ -1,11 +1,11 @@
 //! Nothing is left behind, whoever dies.
 
-use crate::packets::answered;
-use crate::processes::{on_disk, ticker, ticks_ahead, write_time, writes_fast};
-use crate::{Guest, fault, has, inject, noted, report, why_ended};
+use crate::game_day::packets::answered;
+use crate::game_day::processes::{on_disk, ticker, ticks_ahead, write_time, writes_fast};
+use crate::game_day::{Guest, fault, has, inject, noted, report, why_ended};
 use acceptance::cluster::SOON;
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use acceptance::wait;
 use gantry_linux::netlink::Socket;
 use gantry_linux::nft;
@@ -14,10 +14,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::time::Duration;
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("nothing is left when the daemon is killed", daemon),
-    ("nothing is left when injectors are killed, also with their daemon", injectors),
-    ("nothing is left when the fault's config is removed", config),
-    ("without managers the stop button works, and faults end by themselves", managers),
+    full("nothing is left when the daemon is killed", daemon),
+    full("nothing is left when injectors are killed, also with their daemon", injectors),
+    full("nothing is left when the fault's config is removed", config),
+    full("without managers the stop button works, and faults end by themselves", managers),
 ];
 
 /// Victims on the third node, with one fault of each mechanism.

@@ -1,9 +1,9 @@
 //! Faults of the network, as a neighbour measures them.
 
-use crate::{Guest, during, fault, has, inject, noted, why_not};
+use crate::game_day::{Guest, during, fault, has, inject, noted, why_not};
 use acceptance::cluster::SOON;
 use acceptance::nodes::{IMAGE, Nodes, client_of};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use rustix::net::sockopt;
 use std::net::{IpAddr, UdpSocket};
@@ -11,12 +11,12 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("latency is exact from 10 ms to 2 s at 10 000 packets a second", latency),
-    ("packets are lost, doubled and reordered in the asked parts, in both families", parts),
-    ("bandwidth is limited in the asked direction", bandwidth),
-    ("a cut parts two groups on an overlay network, also tasks that come later", cut),
-    ("a cut parts the nodes that have two labels, and no others", zones),
-    ("DNS is wrong, slow or silent for the named names", dns),
+    full("latency is exact from 10 ms to 2 s at 10 000 packets a second", latency).serial(),
+    full("packets are lost, doubled and reordered in the asked parts, in both families", parts).serial(),
+    full("bandwidth is limited in the asked direction", bandwidth).serial(),
+    full("a cut parts two groups on an overlay network, also tasks that come later", cut),
+    case("a cut parts the nodes that have two labels, and no others", zones),
+    case("DNS is wrong, slow or silent for the named names", dns),
 ];
 
 /// Two containers in a network of the first node.
@@ -127,19 +127,15 @@ fn latency(nodes: &Nodes) {
         // Other work on this machine delays many packets, and never hurries one. So the median is only printed, and the fastest
         // packet decides. Two wake-ups of a shared machine may take most of the 0.5 ms that 10 ms allow.
         let holds = |lost, least: f64| lost == 0 && (least - ms as f64).abs() < (ms as f64 * 0.05).max(2.0);
-        // A machine that is busy with something else gets another try.
         let (lost, late, added, slow, least) = during(nodes, &format!("--latency {ms}ms"), || {
-            let once = || {
-                let echoes = measure(ms);
-                (
-                    10_000 - echoes.0.len(),
-                    echoes.late(),
-                    echoes.within(0.5) - plain,
-                    echoes.within(0.99),
-                    echoes.within(0.0) - plain,
-                )
-            };
-            (0..4).map(|_| once()).find(|(lost, .., least)| holds(*lost, *least)).unwrap_or_else(once)
+            let echoes = measure(ms);
+            (
+                10_000 - echoes.0.len(),
+                echoes.late(),
+                echoes.within(0.5) - plain,
+                echoes.within(0.99),
+                echoes.within(0.0) - plain,
+            )
         });
         println!(
             "  {ms} ms asked: {added:.2} ms added, 99 % within {slow:.2} ms, {lost} lost, {late} out of order"
@@ -215,7 +211,7 @@ fn cut(nodes: &Nodes) {
     nodes.docker(1).ok("service scale -d web=3");
     nodes.docker(1).ok("service update -d --force --update-delay 0s db");
     web.await_tasks(3);
-    noted(nodes, "split", 3, crate::victim);
+    noted(nodes, "split", 3, crate::game_day::victim);
     wait::until("db has a new task", SOON, || {
         wait::that(nodes.docker(1).ok("service ps -q db").lines().count() == 2, "no")
     });

@@ -1,18 +1,18 @@
 //! Budgets, schedules, files and reports.
 
-use crate::{fault, has, inject, noted, report, victim, why_ended, why_not};
+use crate::game_day::{fault, has, inject, noted, report, victim, why_ended, why_not};
 use acceptance::cluster::SOON;
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use gantry_model::fault::{FaultState, Happening};
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("a budget is shared by all faults, and holds when a task dies by itself", budget),
-    ("the game day of the documents gives its report", game_day),
-    ("an expectation that is not met fails the run, and a wrong file begins nothing", expectations),
-    ("the faults of a Compose file come and go with it", compose),
-    ("a node that dies loses its tasks and comes back, even if it leads", node_down),
+    full("a budget is shared by all faults, and holds when a task dies by itself", budget),
+    full("the game day of the documents gives its report", game_day),
+    full("an expectation that is not met fails the run, and a wrong file begins nothing", expectations),
+    case("the faults of a Compose file come and go with it", compose),
+    full("a node that dies loses its tasks and comes back, even if it leads", node_down),
 ];
 
 fn budget(nodes: &Nodes) {

@@ -1,22 +1,25 @@
 //! Faults of disks, processors, memory, clocks and processes.
 
-use crate::{Guest, during, fault, has, inject, noted, victim, why_ended, why_not};
+use crate::game_day::{Guest, during, fault, has, inject, noted, victim, why_ended, why_not};
 use acceptance::cluster::SOON;
 use acceptance::nodes::{IMAGE, Nodes, client_of};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use jiff::Timestamp;
 use std::time::{Duration, Instant};
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("a disk is full for one container, and not for its neighbour on the same volume", full_disk),
-    ("a disk is slow for one container", slow_disk),
-    ("pressure takes processors and memory within the container's limits", pressure),
-    ("the clock of one container is off, also for its new processes", clock),
-    ("a paused container answers nobody, and can be killed", pause),
-    ("a killed container is restarted by its policy, once in each round", kill),
-    ("the dead of a Compose service count against the budget", dead_count),
-    ("a traced program can crash, exec among threads, end its first thread, and filter its calls", awkward),
+    case("a disk is full for one container, and not for its neighbour on the same volume", full_disk),
+    full("a disk is slow for one container", slow_disk),
+    full("pressure takes processors and memory within the container's limits", pressure).serial(),
+    full("the clock of one container is off, also for its new processes", clock),
+    full("a paused container answers nobody, and can be killed", pause),
+    full("a killed container is restarted by its policy, once in each round", kill),
+    full("the dead of a Compose service count against the budget", dead_count),
+    full(
+        "a traced program can crash, exec among threads, end its first thread, and filter its calls",
+        awkward,
+    ),
 ];
 
 fn full_disk(nodes: &Nodes) {

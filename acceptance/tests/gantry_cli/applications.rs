@@ -1,13 +1,16 @@
 //! Applications on a cluster of three nodes.
 
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("an_image_that_was_built_on_one_node_runs_on_all", an_image_that_was_built_on_one_node_runs_on_all),
-    ("commands_reach_every_node_through_a_manager", commands_reach_every_node_through_a_manager),
-    ("a_folder_that_other_nodes_lack_is_refused_before", a_folder_that_other_nodes_lack_is_refused_before),
+    case("an_image_that_was_built_on_one_node_runs_on_all", an_image_that_was_built_on_one_node_runs_on_all),
+    full("commands_reach_every_node_through_a_manager", commands_reach_every_node_through_a_manager),
+    full(
+        "a_folder_that_other_nodes_lack_is_refused_before",
+        a_folder_that_other_nodes_lack_is_refused_before,
+    ),
 ];
 
 /// Bytes that do not fit in any buffer on the way.

@@ -3,8 +3,8 @@
 use acceptance::docker::{Answer, answer};
 use acceptance::nodes::{IMAGE, Nodes, gantry};
 use acceptance::private_registry::{PASSWORD, PrivateRegistry};
-use acceptance::suite::Case;
-use acceptance::{newest, wait};
+use acceptance::suite::{Case, case, full};
+use acceptance::{forky, wait};
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -13,15 +13,15 @@ use tempfile::TempDir;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("as_docker_it_says_that_name", as_docker_it_says_that_name),
-    (
+    case("as_docker_it_says_that_name", as_docker_it_says_that_name),
+    full(
         "as_docker_it_shares_contexts_with_the_stock_client",
         as_docker_it_shares_contexts_with_the_stock_client,
     ),
-    ("as_docker_it_is_both_ends_of_ssh", as_docker_it_is_both_ends_of_ssh),
-    ("as_docker_it_keeps_credentials_with_a_helper", as_docker_it_keeps_credentials_with_a_helper),
-    ("as_docker_it_runs_compose_and_buildx", as_docker_it_runs_compose_and_buildx),
-    ("as_docker_it_passes_stacks_to_the_stock_client", as_docker_it_passes_stacks_to_the_stock_client),
+    full("as_docker_it_is_both_ends_of_ssh", as_docker_it_is_both_ends_of_ssh),
+    full("as_docker_it_keeps_credentials_with_a_helper", as_docker_it_keeps_credentials_with_a_helper),
+    full("as_docker_it_runs_compose_and_buildx", as_docker_it_runs_compose_and_buildx),
+    full("as_docker_it_passes_stacks_to_the_stock_client", as_docker_it_passes_stacks_to_the_stock_client),
 ];
 
 /// A user's home. In its path `docker` is Gantry, and `stock` is Docker's client. `$NODE` is the first node's address.
@@ -32,7 +32,7 @@ struct Home {
 
 impl Home {
     fn new(nodes: &Nodes) -> Self {
-        let tree = newest::docker().expect("Debian's newest Docker");
+        let tree = forky::docker();
         let node = format!("unix://{}", nodes.docker(1).socket().display());
         let home = Self { folder: tempfile::tempdir().expect("a folder"), node };
         home.ok("mkdir .docker");

@@ -1,21 +1,21 @@
 //! Commands for existing containers: logs, exec, cp, events, stats, and all that change a container.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("logs_follow_tail_and_stamp", logs_follow_tail_and_stamp),
-    ("exec_passes_codes_users_and_folders", exec_passes_codes_users_and_folders),
-    ("cp_goes_both_ways_and_through_pipes", cp_goes_both_ways_and_through_pipes),
-    ("inspect_takes_json_and_go_templates", inspect_takes_json_and_go_templates),
-    ("events_stream_until_their_end", events_stream_until_their_end),
-    ("stats_and_top_show_what_runs", stats_and_top_show_what_runs),
-    ("pause_rename_update_restart_kill", pause_rename_update_restart_kill),
-    ("ports_are_listed", ports_are_listed),
-    ("networks_and_volumes_are_made_used_and_pruned", networks_and_volumes_are_made_used_and_pruned),
+    full("logs_follow_tail_and_stamp", logs_follow_tail_and_stamp),
+    full("exec_passes_codes_users_and_folders", exec_passes_codes_users_and_folders),
+    case("cp_goes_both_ways_and_through_pipes", cp_goes_both_ways_and_through_pipes),
+    full("inspect_takes_json_and_go_templates", inspect_takes_json_and_go_templates),
+    full("events_stream_until_their_end", events_stream_until_their_end),
+    full("stats_and_top_show_what_runs", stats_and_top_show_what_runs),
+    full("pause_rename_update_restart_kill", pause_rename_update_restart_kill),
+    full("ports_are_listed", ports_are_listed),
+    full("networks_and_volumes_are_made_used_and_pruned", networks_and_volumes_are_made_used_and_pruned),
 ];
 
 fn logs_follow_tail_and_stamp(nodes: &Nodes) {

@@ -1,16 +1,16 @@
 //! Errors: each is reported in full, with the next step if there is one.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use std::path::Path;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("a_daemon_that_is_not_there_is_named_with_a_hint", a_daemon_that_is_not_there_is_named_with_a_hint),
-    ("wrong_lines_name_the_word_and_the_usage", wrong_lines_name_the_word_and_the_usage),
-    ("what_is_missing_is_named", what_is_missing_is_named),
-    ("a_start_that_fails_gives_its_whole_reason", a_start_that_fails_gives_its_whole_reason),
-    ("doctor_names_what_each_finding_costs", doctor_names_what_each_finding_costs),
+    full("a_daemon_that_is_not_there_is_named_with_a_hint", a_daemon_that_is_not_there_is_named_with_a_hint),
+    full("wrong_lines_name_the_word_and_the_usage", wrong_lines_name_the_word_and_the_usage),
+    full("what_is_missing_is_named", what_is_missing_is_named),
+    full("a_start_that_fails_gives_its_whole_reason", a_start_that_fails_gives_its_whole_reason),
+    case("doctor_names_what_each_finding_costs", doctor_names_what_each_finding_costs),
 ];
 
 fn a_daemon_that_is_not_there_is_named_with_a_hint(nodes: &Nodes) {

@@ -2,16 +2,19 @@
 //! removal is refused.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("push_and_pull_tell_each_layer", push_and_pull_tell_each_layer),
-    ("pull_shows_bars_on_a_terminal", pull_shows_bars_on_a_terminal),
-    ("run_pulls_what_is_missing_and_keeps_stdout_clean", run_pulls_what_is_missing_and_keeps_stdout_clean),
-    ("archives_of_images_and_containers_round_trip", archives_of_images_and_containers_round_trip),
-    ("commit_history_tag_rmi", commit_history_tag_rmi),
-    ("system_df_counts_and_prune_frees", system_df_counts_and_prune_frees),
+    case("push_and_pull_tell_each_layer", push_and_pull_tell_each_layer),
+    full("pull_shows_bars_on_a_terminal", pull_shows_bars_on_a_terminal),
+    full(
+        "run_pulls_what_is_missing_and_keeps_stdout_clean",
+        run_pulls_what_is_missing_and_keeps_stdout_clean,
+    ),
+    full("archives_of_images_and_containers_round_trip", archives_of_images_and_containers_round_trip),
+    full("commit_history_tag_rmi", commit_history_tag_rmi),
+    full("system_df_counts_and_prune_frees", system_df_counts_and_prune_frees),
 ];
 
 /// Pushes a new image to the registry and removes it from the node.

@@ -2,18 +2,18 @@
 
 use acceptance::docker::Docker;
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use acceptance::wait;
 use serde_json::Value;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("ps_looks_as_dockers", ps_looks_as_dockers),
-    ("images_and_history_look_as_dockers", images_and_history_look_as_dockers),
-    ("networks_and_volumes_look_as_dockers", networks_and_volumes_look_as_dockers),
-    ("cluster_lists_look_as_dockers", cluster_lists_look_as_dockers),
-    ("unknown_filters_and_fields_are_refused", unknown_filters_and_fields_are_refused),
+    full("ps_looks_as_dockers", ps_looks_as_dockers),
+    full("images_and_history_look_as_dockers", images_and_history_look_as_dockers),
+    full("networks_and_volumes_look_as_dockers", networks_and_volumes_look_as_dockers),
+    full("cluster_lists_look_as_dockers", cluster_lists_look_as_dockers),
+    full("unknown_filters_and_fields_are_refused", unknown_filters_and_fields_are_refused),
 ];
 
 /// Checks that both clients print the same. Ages change between two calls, so the comparison is repeated

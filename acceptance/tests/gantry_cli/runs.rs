@@ -1,25 +1,25 @@
 //! `gantry run` and `gantry create`: output, exit codes, terminals, environment files.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("run_keeps_the_two_outputs_apart", run_keeps_the_two_outputs_apart),
-    (
+    full("run_keeps_the_two_outputs_apart", run_keeps_the_two_outputs_apart),
+    full(
         "run_exits_as_the_container_or_says_why_it_could_not",
         run_exits_as_the_container_or_says_why_it_could_not,
     ),
-    ("run_d_prints_the_id_and_rm_leaves_nothing", run_d_prints_the_id_and_rm_leaves_nothing),
-    ("run_i_reads_its_input_to_the_end", run_i_reads_its_input_to_the_end),
-    ("run_it_has_a_terminal", run_it_has_a_terminal),
-    ("exec_it_has_a_terminal", exec_it_has_a_terminal),
-    ("detach_keys_leave_the_container_running", detach_keys_leave_the_container_running),
-    ("variables_and_labels_come_from_flags_and_files", variables_and_labels_come_from_flags_and_files),
-    ("create_start_attach_pass_the_exit_code", create_start_attach_pass_the_exit_code),
-    ("a_signal_to_the_command_reaches_the_container", a_signal_to_the_command_reaches_the_container),
+    full("run_d_prints_the_id_and_rm_leaves_nothing", run_d_prints_the_id_and_rm_leaves_nothing),
+    full("run_i_reads_its_input_to_the_end", run_i_reads_its_input_to_the_end),
+    case("run_it_has_a_terminal", run_it_has_a_terminal),
+    full("exec_it_has_a_terminal", exec_it_has_a_terminal),
+    full("detach_keys_leave_the_container_running", detach_keys_leave_the_container_running),
+    full("variables_and_labels_come_from_flags_and_files", variables_and_labels_come_from_flags_and_files),
+    full("create_start_attach_pass_the_exit_code", create_start_attach_pass_the_exit_code),
+    full("a_signal_to_the_command_reaches_the_container", a_signal_to_the_command_reaches_the_container),
 ];
 
 fn run_keeps_the_two_outputs_apart(nodes: &Nodes) {

@@ -3,24 +3,24 @@
 
 use acceptance::cluster::{image, remove, running};
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("service_create_waits_until_it_has_converged", service_create_waits_until_it_has_converged),
-    ("service_progress_has_bars_on_a_terminal", service_progress_has_bars_on_a_terminal),
-    ("update_scale_and_rollback_go_back_and_forth", update_scale_and_rollback_go_back_and_forth),
-    (
+    case("service_create_waits_until_it_has_converged", service_create_waits_until_it_has_converged),
+    full("service_progress_has_bars_on_a_terminal", service_progress_has_bars_on_a_terminal),
+    full("update_scale_and_rollback_go_back_and_forth", update_scale_and_rollback_go_back_and_forth),
+    full(
         "an_update_that_changes_nothing_ends_for_both_clients",
         an_update_that_changes_nothing_ends_for_both_clients,
     ),
-    ("inspect_pretty_shows_what_was_asked_for", inspect_pretty_shows_what_was_asked_for),
-    ("service_logs_name_task_and_node", service_logs_name_task_and_node),
-    ("a_task_that_waits_says_why", a_task_that_waits_says_why),
-    ("secrets_and_configs_reach_the_tasks", secrets_and_configs_reach_the_tasks),
-    ("stacks_of_the_stock_client_come_and_go", stacks_of_the_stock_client_come_and_go),
+    full("inspect_pretty_shows_what_was_asked_for", inspect_pretty_shows_what_was_asked_for),
+    full("service_logs_name_task_and_node", service_logs_name_task_and_node),
+    full("a_task_that_waits_says_why", a_task_that_waits_says_why),
+    full("secrets_and_configs_reach_the_tasks", secrets_and_configs_reach_the_tasks),
+    case("stacks_of_the_stock_client_come_and_go", stacks_of_the_stock_client_come_and_go),
 ];
 
 fn service_create_waits_until_it_has_converged(nodes: &Nodes) {

@@ -2,14 +2,14 @@
 
 use acceptance::docker::Docker;
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use std::process::Command;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("every_command_has_help", every_command_has_help),
-    ("completions_load_in_bash_zsh_and_fish", completions_load_in_bash_zsh_and_fish),
-    ("version_and_json_answer", version_and_json_answer),
+    full("every_command_has_help", every_command_has_help),
+    case("completions_load_in_bash_zsh_and_fish", completions_load_in_bash_zsh_and_fish),
+    full("version_and_json_answer", version_and_json_answer),
 ];
 
 /// The commands that a help text lists.

@@ -1,15 +1,15 @@
 //! The cluster itself: join tokens, nodes that leave and rejoin, roles, availability.
 
 use acceptance::nodes::Nodes;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use acceptance::wait;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("tokens_certificate_and_info_are_told", tokens_certificate_and_info_are_told),
-    ("availability_labels_and_roles_change", availability_labels_and_roles_change),
-    ("a_node_leaves_and_joins_again", a_node_leaves_and_joins_again),
+    full("tokens_certificate_and_info_are_told", tokens_certificate_and_info_are_told),
+    full("availability_labels_and_roles_change", availability_labels_and_roles_change),
+    full("a_node_leaves_and_joins_again", a_node_leaves_and_joins_again),
 ];
 
 fn tokens_certificate_and_info_are_told(nodes: &Nodes) {

@@ -1,51 +1,47 @@
 //! Running tasks that go to another node, with the criu of Debian's newest suite. That of Debian 12 does not know new kernels.
 
-use crate::assert_nothing_is_left;
+use crate::handover::assert_nothing_is_left;
 use acceptance::cluster::SOON;
 use acceptance::nodes::Nodes;
-use acceptance::packages::once;
 use acceptance::service::Service;
-use acceptance::suite::Case;
-use acceptance::wait;
+use acceptance::suite::{Case, case, full};
+use acceptance::{fixtures, wait};
 use gantry_linux::netns::NetNs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("a task moves there and back with its memory, files, address and connections", there_and_back),
-    ("a move that fails, takes too long or loses its manager leaves the task where it is", failures),
-    ("what can't move is refused with the reason", refusals),
+    case("a task moves there and back with its memory, files, address and connections", there_and_back),
+    full("a move that fails, takes too long or loses its manager leaves the task where it is", failures),
+    full("what can't move is refused with the reason", refusals),
 ];
 
 /// It has a number in its memory, has changed its files, and serves.
 const PROGRAM: &str = "echo mine > /tmp/file; rm /etc/group; /sample-server > /dev/null & \
                        n=0; while true; do n=$((n + 1)); echo $n; sleep 0.1; done";
 
-/// The script that the daemons take for criu.
-pub fn criu() -> PathBuf {
-    Path::new(env!("CARGO_TARGET_TMPDIR")).join("criu-of-handover")
-}
+/// The name of the script that the daemons run as criu.
+pub const CRIU: &str = "criu";
 
 /// Writes that script. The shell runs `before` first.
-fn set_criu(before: &str) {
-    let tree = once(env!("CARGO_TARGET_TMPDIR"), "forky-criu", |half| {
+fn set_criu(nodes: &Nodes, before: &str) {
+    let tree = fixtures::built_by("forky-criu", |path| {
         let mut command = Command::new("sh");
         let line = "mmdebstrap --quiet --variant=extract --aptopt=\"$(apt-config dump Acquire::Check-Valid-Until)\" \
                     --include=criu forky \"$0\" http://deb.debian.org/debian";
-        command.args(["-c", line]).arg(half);
+        command.args(["-c", line]).arg(path);
         command
     });
     let (tree, libraries) = (tree.display(), "usr/lib/x86_64-linux-gnu");
     let run = format!(
         "{tree}/{libraries}/ld-linux-x86-64.so.2 --library-path {tree}/{libraries} {tree}/usr/sbin/criu"
     );
-    let new = criu().with_extension("new");
+    let new = nodes.path("criu.new");
     std::fs::write(&new, format!("#!/bin/sh\n{before}\nexec {run} \"$@\"\n"))
         .and_then(|()| std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o755)))
-        .and_then(|()| std::fs::rename(&new, criu()))
+        .and_then(|()| std::fs::rename(&new, nodes.path(CRIU)))
         .expect("a script for criu");
 }
 
@@ -96,7 +92,7 @@ fn counted(nodes: &Nodes, number: usize, id: &str) -> Vec<u64> {
 }
 
 fn there_and_back(nodes: &Nodes) {
-    set_criu("");
+    set_criu(nodes, "");
     let _net = nodes.overlay("net", "");
     let neighbours = nodes.service("neighbour").network("net").global().create();
     let web = nodes.service("web").network("net").publish("8080:80").flags("--mount type=tmpfs,target=/var");
@@ -147,7 +143,7 @@ fn failures(nodes: &Nodes) {
         ("[ $1 = restore ] && exit 1", "", "criu restore"),
         ("[ $1 = restore ] && sleep 3", "--timeout 2s", "not done within 2s"),
     ] {
-        set_criu(trouble);
+        set_criu(nodes, trouble);
         let refusal = nodes.cli(1).fails(&format!("move {flags} web {target}")).err;
         assert!(refusal.contains(why), "{refusal}");
         assert_eq!(callers.each_mut().map(Caller::ask), before, "{trouble}");
@@ -157,7 +153,7 @@ fn failures(nodes: &Nodes) {
         });
     }
     // The daemon of the frozen container also carries the move out. Its successor knows only the time.
-    set_criu("[ $1 = restore ] && sleep 2");
+    set_criu(nodes, "[ $1 = restore ] && sleep 2");
     let mut client = nodes.cli(from).spawn(&format!("move --timeout 3s web {target}"));
     let is_paused = || nodes.docker(from).inspect(&old)["State"]["Paused"] == true;
     wait::until("the task is frozen", SOON, || wait::that(is_paused(), "it runs"));
@@ -178,7 +174,7 @@ fn failures(nodes: &Nodes) {
 }
 
 fn refusals(nodes: &Nodes) {
-    set_criu("");
+    set_criu(nodes, "");
     for (flags, why) in [
         ("--mount type=volume,target=/data", "its mount at /data would stay"),
         ("--network host", "shares a namespace"),

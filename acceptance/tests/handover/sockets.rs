@@ -1,22 +1,25 @@
 //! Listening sockets that belong to a slot.
 
-use crate::{HOME, assert_nothing_is_left, await_update, begin_update, game, open, tasks, update};
+use crate::handover::{HOME, assert_nothing_is_left, await_update, begin_update, game, open, tasks, update};
 use acceptance::cluster::{SOON, image};
 use acceptance::nodes::{Nodes, client_of};
 use acceptance::service::Service;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::traffic::{Ask, Traffic};
 use acceptance::{request, wait};
 use std::path::PathBuf;
 
 pub const CASES: &[Case<Nodes>] = &[
-    (
+    full(
         "no connection is refused during updates in either order, at ports and the service's address",
         none_refused,
     ),
-    ("a program finds its sockets as under systemd, also behind an init and in the host's network", protocol),
-    ("the sockets outlive the daemon, and a container that can't start leaves nothing", daemon_dies),
-    ("a Compose file names the sockets", composed),
+    case(
+        "a program finds its sockets as under systemd, also behind an init and in the host's network",
+        protocol,
+    ),
+    full("the sockets outlive the daemon, and a container that can't start leaves nothing", daemon_dies),
+    full("a Compose file names the sockets", composed),
 ];
 
 fn pid(nodes: &Nodes, service: &Service<'_>) -> i64 {

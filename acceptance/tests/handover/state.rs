@@ -1,19 +1,19 @@
 //! State that goes from one program to the next.
 
-use crate::{HOME, assert_nothing_is_left, await_update, begin_update, game, open, tasks, update};
+use crate::handover::{HOME, assert_nothing_is_left, await_update, begin_update, game, open, tasks, update};
 use acceptance::cluster::{SOON, image};
 use acceptance::nodes::Nodes;
 use acceptance::players::{Answer, Players};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::{request, wait};
 use std::collections::BTreeSet;
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("a game with 500 open connections is updated, and none breaks", five_hundred),
-    ("the old program goes on if the new one crashes, hangs or never gets ready", new_one_fails),
-    ("a hand-over ends well although the daemon dies in the middle", daemon_dies),
-    ("an update that overtakes another takes the state from who has it", overtaken),
-    ("the script of the tutorial hands over through the folder, without sockets", script),
+    full("a game with 500 open connections is updated, and none breaks", five_hundred).serial(),
+    full("the old program goes on if the new one crashes, hangs or never gets ready", new_one_fails),
+    full("a hand-over ends well although the daemon dies in the middle", daemon_dies),
+    full("an update that overtakes another takes the state from who has it", overtaken),
+    case("the script of the tutorial hands over through the folder, without sockets", script),
 ];
 
 const BY_SIGNAL: &str = "--label gantry.handover=SIGUSR1";

@@ -1,15 +1,15 @@
 //! Generic resources, with two stand-ins for GPUs.
 
-use crate::{await_text, refuses};
+use crate::isolation::{await_text, refuses};
 use acceptance::machine::{HOST, Machine, Owner};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use serde_json::json;
 
 pub const CASES: &[Case<()>] = &[
-    ("a gpu is given to one task and hidden from all others", one_holder),
-    ("an application reserves a gpu and keeps it through an update", application),
-    ("a device that vanishes is an event", vanishing),
-    ("a step of a build gets the devices that are allowed", building),
+    case("a gpu is given to one task and hidden from all others", one_holder),
+    full("an application reserves a gpu and keeps it through an update", application),
+    full("a device that vanishes is an event", vanishing),
+    full("a step of a build gets the devices that are allowed", building),
 ];
 
 /// The nodes are links to devices that every machine has.

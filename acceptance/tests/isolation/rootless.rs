@@ -1,16 +1,16 @@
 //! The daemon of an ordinary user.
 
-use crate::{await_text, refuses};
+use crate::isolation::{await_text, refuses};
 use acceptance::machine::{FAR, HOST, Machine, Owner, USER};
 use acceptance::pen::finish;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
 pub const CASES: &[Case<()>] = &[
-    ("an ordinary user has networks, ports and ping, also while the daemon is away", networks),
-    ("files keep their owners without root", owners),
-    ("an ordinary user runs an application, and is told what needs root", limits),
+    case("an ordinary user has networks, ports and ping, also while the daemon is away", networks),
+    full("files keep their owners without root", owners),
+    full("an ordinary user runs an application, and is told what needs root", limits),
 ];
 
 /// More clients than the forwarder has places. Each takes an answer only from the host's second address, which it has asked.
@@ -50,7 +50,7 @@ fn networks((): &()) {
     machine.sh("python3 askers.py");
     let client = format!("ping -c1 {FAR} > /dev/null; wget -qO- web/health {FAR}/health {HOST}:8080/health");
     assert_eq!(machine.run("--network net", &client), "ok\nok\nok");
-    assert_eq!(machine.run("--user 1000", crate::users::PINGERS), "0 65536");
+    assert_eq!(machine.run("--user 1000", crate::isolation::users::PINGERS), "0 65536");
     assert_eq!(machine.run("--network host", "wget -qO- 127.0.0.1:8081/health"), "ok");
     refuses(&docker, "run --rm -p 8080:80 sample:1 true", "port is already allocated");
 
@@ -75,7 +75,7 @@ fn networks((): &()) {
 
 fn owners((): &()) {
     let machine = Machine::up(Owner::User, "");
-    crate::users::owners(&machine);
+    crate::isolation::users::owners(&machine);
     let file = "user/.local/share/gantry/volumes/data/_data/file";
     assert_eq!(machine.sh(&format!("stat -c %u:%g {file}")), "200069:300028");
     let own = finish(machine.of_user().args(["gantry", "ps", "--format", "{{.Names}}"]));
@@ -102,7 +102,7 @@ fn limits((): &()) {
     machine.start();
     let (docker, told) = (&machine.docker, doctor(&machine));
     assert!(told.code == 0 && told.out.contains("rootless pasta"), "{told:?}");
-    crate::users::shares_ipc(&machine);
+    crate::isolation::users::shares_ipc(&machine);
     let info = docker.try_run(["info"]);
     assert!(info.out.contains("Logging Driver: local"), "it reads the user's settings: {info:?}");
     assert!(info.out.contains("rootless") && info.err.contains("No cgroups"), "{info:?}");

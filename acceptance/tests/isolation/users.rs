@@ -1,16 +1,16 @@
 //! User namespaces: root in a container is nobody on the host, and all owners are as without them.
 
-use crate::{await_text, refuses};
+use crate::isolation::{await_text, refuses};
 use acceptance::machine::{FAR, HOST, Machine, Owner};
 use acceptance::pen::finish;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 
 pub const CASES: &[Case<()>] = &[
-    ("a remapped root is a stranger on the host and master of its own network", remapped),
-    ("files keep their owners in a remapped daemon", remapped_owners),
-    ("remapped tasks read their secrets", secrets),
-    ("a private user namespace has ids of its own", private),
-    ("isolation that this host lacks is refused", lacking),
+    case("a remapped root is a stranger on the host and master of its own network", remapped),
+    full("files keep their owners in a remapped daemon", remapped_owners),
+    full("remapped tasks read their secrets", secrets),
+    full("a private user namespace has ids of its own", private),
+    full("isolation that this host lacks is refused", lacking),
 ];
 
 /// The groups that may ping without a capability. Busybox knows only the way with one.

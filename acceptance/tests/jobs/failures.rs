@@ -1,9 +1,9 @@
 //! Jobs while daemons, nodes and paths fail.
 
-use crate::{attempts, begins, create, has, job, ok, runs};
+use crate::jobs::{attempts, begins, create, has, job, ok, runs};
 use acceptance::cluster::SOON;
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use acceptance::witness::Witness;
 use gantry_model::job::AttemptState::{Interrupted, Running, Succeeded};
@@ -13,14 +13,14 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("shards of a dead node are taken over, and finished ones stay finished", failover),
-    ("a run goes on while its daemon restarts, and a call is made again", restart),
-    ("a singleton ends with its monitor, and is made again", monitor),
-    ("runs that were due without managers are made up for, or dropped", missed),
-    ("singletons of a node that is cut off end before they start elsewhere", |nodes| {
+    full("shards of a dead node are taken over, and finished ones stay finished", failover),
+    full("a run goes on while its daemon restarts, and a call is made again", restart),
+    case("a singleton ends with its monitor, and is made again", monitor),
+    full("runs that were due without managers are made up for, or dropped", missed),
+    full("singletons of a node that is cut off end before they start elsewhere", |nodes| {
         fenced(nodes, || nodes.playground().set_link(3, false).expect("the link"));
     }),
-    ("singletons of a dead daemon end before they start elsewhere", |nodes| {
+    full("singletons of a dead daemon end before they start elsewhere", |nodes| {
         fenced(nodes, || nodes.kill_daemon(3))
     }),
 ];

@@ -1,10 +1,9 @@
 //! What is kept and told of runs: history, logs, web hooks, alerts, figures, the trace.
 
-use crate::{create, has, job, ok, runs, with_sample};
+use crate::jobs::{create, has, job, ok, runs, with_sample};
 use acceptance::cluster::SOON;
 use acceptance::nodes::{IMAGE, Nodes, Setup};
-use acceptance::packages::printed;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::{http, wait};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Write};
@@ -13,14 +12,14 @@ use std::process::Command;
 use tempfile::TempDir;
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("runs and their logs leave the history by number and by age", history),
-    ("a web hook hears of a failed run, also if it refuses at first", webhook),
-    ("jobs that fail, are stuck or late are named by the doctor and in the figures", troubles),
+    full("runs and their logs leave the history by number and by age", history),
+    full("a web hook hears of a failed run, also if it refuses at first", webhook),
+    full("jobs that fail, are stuck or late are named by the doctor and in the figures", troubles),
 ];
 
 pub const ALONE: &[Case<()>] = &[
-    ("a single machine runs a job, keeps its image, and writes the trace as lines", lines),
-    ("all managers write one trace into PostgreSQL, also what it has missed", postgres),
+    case("a single machine runs a job, keeps its image, and writes the trace as lines", lines),
+    full("all managers write one trace into PostgreSQL, also what it has missed", postgres),
 ];
 
 fn history(nodes: &Nodes) {
@@ -93,7 +92,7 @@ fn troubles(nodes: &Nodes) {
 fn lines((): &()) {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("trace").display().to_string();
-    let nodes = with_sample(Setup::new("jobs", 1).flags(&["--job-trace", &path]).up());
+    let nodes = with_sample(Setup::new(1).flags(&["--job-trace", &path]).up());
     create(&nodes, "backup", "", "true");
     let mut expected = String::new();
     for run in 1..=2 {
@@ -128,7 +127,7 @@ impl Postgres {
     }
 
     fn start(&self) {
-        printed(&mut self.command(
+        wait::stdout(&mut self.command(
             "pg_ctl",
             &["start", "-l", "log", "-o", &format!("-F -h '' -k {}", self.0.path().display())],
         ));
@@ -155,12 +154,12 @@ impl Drop for Postgres {
 
 fn postgres((): &()) {
     let server = Postgres(tempfile::tempdir().expect("a folder"));
-    printed(Command::new("chown").arg("postgres").arg(server.0.path()));
-    printed(&mut server.command("initdb", &["--no-sync", "--auth=trust"]));
+    wait::stdout(Command::new("chown").arg("postgres").arg(server.0.path()));
+    wait::stdout(&mut server.command("initdb", &["--no-sync", "--auth=trust"]));
     server.start();
     let address =
         format!("postgres:///postgres?user=postgres&password=hush&host={}", server.0.path().display());
-    let nodes = with_sample(Setup::new("jobs", 3).flags(&["--job-trace", &address]).up());
+    let nodes = with_sample(Setup::new(3).flags(&["--job-trace", &address]).up());
     create(&nodes, "import", "--shards a,b", "exit $GANTRY_SHARD");
     job(&nodes, "run import");
     server.answers(

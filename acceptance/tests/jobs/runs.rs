@@ -1,19 +1,19 @@
 //! How runs go: overlaps, retries, priorities, graphs, shards, warm containers.
 
-use crate::{attempts, begins, create, has, job, ok};
+use crate::jobs::{attempts, begins, create, has, job, ok};
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use gantry_model::job::AttemptState::{Interrupted, Running, Succeeded};
 use std::collections::BTreeSet;
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("runs that overlap are allowed, skipped, queued or replaced", overlaps),
-    ("a run is retried with growing pauses, has a time limit, and gives its exit code", retries),
-    ("an urgent job pushes another aside, and one without room is dropped at its deadline", priorities),
-    ("a graph of jobs runs at once, and again from where it failed", graph),
-    ("shards have names and parameters, and are dealt anew when nodes come or go", shards),
-    ("a resident job is told to run by a line, and a container that hangs is replaced", by_line),
-    ("a resident job is told to run by HTTP", by_http),
+    full("runs that overlap are allowed, skipped, queued or replaced", overlaps),
+    full("a run is retried with growing pauses, has a time limit, and gives its exit code", retries),
+    full("an urgent job pushes another aside, and one without room is dropped at its deadline", priorities),
+    case("a graph of jobs runs at once, and again from where it failed", graph),
+    case("shards have names and parameters, and are dealt anew when nodes come or go", shards),
+    full("a resident job is told to run by a line, and a container that hangs is replaced", by_line),
+    case("a resident job is told to run by HTTP", by_http),
 ];
 
 fn overlaps(nodes: &Nodes) {

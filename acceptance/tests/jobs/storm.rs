@@ -2,10 +2,10 @@
 //!
 //! `GANTRY_STORM=2000,600` says how many jobs there are, and how many seconds it lasts.
 
-use crate::{has, with_sample};
+use crate::jobs::{has, with_sample};
 use acceptance::cluster::SOON;
 use acceptance::nodes::{self, IMAGE, Nodes, Setup};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use acceptance::wait;
 use acceptance::witness::Witness;
 use gantry_model::job::{Run, RunState};
@@ -15,7 +15,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-pub const CASES: &[Case<()>] = &[("in a storm every due run happens, and no singleton runs twice", storm)];
+pub const CASES: &[Case<()>] =
+    &[full("in a storm every due run happens, and no singleton runs twice", storm)];
 
 const ROUND: Duration = Duration::from_secs(20);
 /// Three managers and two workers.
@@ -94,7 +95,7 @@ fn storm((): &()) {
         .and_then(|(jobs, seconds)| jobs.parse::<i64>().ok().zip(seconds.parse::<u32>().ok()));
     let (count, seconds) = size.expect("GANTRY_STORM is JOBS,SECONDS");
     let (folder, witness) = (Faked(tempfile::tempdir().expect("a folder")), Witness::default());
-    let nodes = with_sample(Setup::new("storm", NODES).run_by(with_wrong_clocks(folder.0.path())).up());
+    let nodes = with_sample(Setup::new(NODES).run_by(with_wrong_clocks(folder.0.path())).up());
     let docker = nodes.docker(1);
     docker.ok("node demote node4 node5");
     wait::until("the clocks are known", SOON, || {

@@ -1,18 +1,21 @@
 //! How jobs are made, and when they run.
 
-use crate::{begins, create, has, job, ok, runs, words};
+use crate::jobs::{begins, create, has, job, ok, runs, words};
 use acceptance::cluster::SOON;
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use jiff::{SignedDuration, Timestamp};
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("a job runs by the clock, rests while it is paused, and holds no container", by_the_clock),
-    ("calendar times and single dates come, and the nights are marked on which clocks change", forms),
-    ("impossible jobs are refused by the name of the flag", refusals),
-    ("labels make a job of a service of the stock client, and Docker's own jobs stay as they are", labels),
-    ("a Compose file has jobs that reach its services and follow each other", compose),
+    case("a job runs by the clock, rests while it is paused, and holds no container", by_the_clock),
+    full("calendar times and single dates come, and the nights are marked on which clocks change", forms),
+    full("impossible jobs are refused by the name of the flag", refusals),
+    full(
+        "labels make a job of a service of the stock client, and Docker's own jobs stay as they are",
+        labels,
+    ),
+    case("a Compose file has jobs that reach its services and follow each other", compose),
 ];
 
 fn by_the_clock(nodes: &Nodes) {

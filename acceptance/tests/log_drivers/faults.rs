@@ -1,20 +1,20 @@
 //! Receivers that are gone or stall, and a daemon that is killed.
 
-use crate::receivers::{Hidden, Receiver};
-use crate::{SOON, await_event, await_no_queue, log_flags, run};
+use crate::log_drivers::receivers::{Hidden, Receiver};
+use crate::log_drivers::{SOON, await_event, await_no_queue, log_flags, run};
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
-use acceptance::{packages, wait};
+use acceptance::suite::{Case, case, full};
+use acceptance::wait;
 use rustix::process::Signal;
 use serde_json::Value;
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("lines_outlast_their_receiver_their_container_and_the_daemon", lines_outlast_everything),
-    ("a_receiver_that_comes_back_misses_nothing", a_receiver_comes_back),
-    ("what_does_not_fit_the_buffer_is_counted_and_told", what_does_not_fit_is_told),
-    ("only_a_blocking_container_waits_for_a_receiver_that_stalls", only_a_blocking_container_waits),
-    ("on_a_full_disk_each_line_arrives_or_is_counted", on_a_full_disk),
-    ("a_certificate_that_is_no_file_is_refused", a_certificate_that_is_no_file),
+    case("lines_outlast_their_receiver_their_container_and_the_daemon", lines_outlast_everything),
+    full("a_receiver_that_comes_back_misses_nothing", a_receiver_comes_back),
+    full("what_does_not_fit_the_buffer_is_counted_and_told", what_does_not_fit_is_told),
+    full("only_a_blocking_container_waits_for_a_receiver_that_stalls", only_a_blocking_container_waits),
+    full("on_a_full_disk_each_line_arrives_or_is_counted", on_a_full_disk),
+    full("a_certificate_that_is_no_file_is_refused", a_certificate_that_is_no_file),
 ];
 
 const TCP: &str = "syslog syslog-address=tcp://127.0.0.1:5514 syslog-format=rfc5424 tag={{.Name}}";
@@ -129,10 +129,9 @@ fn only_a_blocking_container_waits(nodes: &Nodes) {
 }
 
 fn on_a_full_disk(nodes: &Nodes) {
-    await_no_queue(nodes);
     let folder = nodes.playground().nodes[0].data.join("log-queues").display().to_string();
     let disk = Hidden::new(nodes, &folder);
-    let shell = |script: String| packages::printed(&mut disk.command(&script));
+    let shell = |script: String| wait::stdout(&mut disk.command(&script));
     shell(format!("mount -o remount,size=256k {folder}"));
     run(
         nodes,
@@ -153,7 +152,7 @@ fn on_a_full_disk(nodes: &Nodes) {
 
 fn a_certificate_that_is_no_file(nodes: &Nodes) {
     let fifo = nodes.path("fifo.crt").display().to_string();
-    packages::printed(std::process::Command::new("mkfifo").arg(&fifo));
+    wait::stdout(std::process::Command::new("mkfifo").arg(&fifo));
     let log = log_flags(&format!("syslog syslog-address=tcp+tls://127.0.0.1:1 syslog-tls-ca-cert={fifo}"));
     let refused = nodes.docker(1).fails(&format!("run --rm {log} {IMAGE} true")).err;
     assert!(refused.contains("fifo.crt is no regular file"), "{refused}");

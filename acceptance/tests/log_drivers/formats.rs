@@ -1,24 +1,24 @@
 //! What each kind of receiver gets, and where the choice of a driver comes from.
 
-use crate::receivers::{Journal, Receiver};
-use crate::{SOON, await_event, await_no_queue, is_now, log_flags, run};
+use crate::log_drivers::receivers::{Journal, Receiver};
+use crate::log_drivers::{SOON, await_event, await_no_queue, is_now, log_flags, run};
 use acceptance::nodes::{IMAGE, Nodes, Setup};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("rsyslog_reads_each_format_over_each_kind_of_socket", rsyslog_reads_each_format),
-    ("tls_fails_with_a_stranger_on_either_side", tls_fails_with_a_stranger),
-    ("the_journal_has_dockers_fields", the_journal_has_dockers_fields),
-    ("fluentd_gets_records_and_the_pieces_of_long_lines", fluentd_gets_records),
-    ("gelf_arrives_packed_in_chunks_and_over_tcp", gelf_arrives),
-    ("splunk_gets_events_in_each_format", splunk_gets_events),
-    ("a_refused_token_is_told_and_never_shown", a_refused_token_is_never_shown),
-    ("docker_logs_reads_the_cache_unless_it_is_disabled", docker_logs_reads_the_cache),
-    ("the_daemons_default_counts_for_containers_services_and_compose", the_default_counts),
+    case("rsyslog_reads_each_format_over_each_kind_of_socket", rsyslog_reads_each_format),
+    full("tls_fails_with_a_stranger_on_either_side", tls_fails_with_a_stranger),
+    case("the_journal_has_dockers_fields", the_journal_has_dockers_fields),
+    case("fluentd_gets_records_and_the_pieces_of_long_lines", fluentd_gets_records),
+    case("gelf_arrives_packed_in_chunks_and_over_tcp", gelf_arrives),
+    case("splunk_gets_events_in_each_format", splunk_gets_events),
+    full("a_refused_token_is_told_and_never_shown", a_refused_token_is_never_shown),
+    full("docker_logs_reads_the_cache_unless_it_is_disabled", docker_logs_reads_the_cache),
+    full("the_daemons_default_counts_for_containers_services_and_compose", the_default_counts),
 ];
 
 const BOTH: &str = "echo out; echo 'err ü' >&2";
@@ -214,7 +214,7 @@ fn splunk_gets_events(nodes: &Nodes) {
 
 fn a_refused_token_is_never_shown(nodes: &Nodes) {
     // The lines of this container stay, so it gets a node of its own.
-    let own = Setup::new("token", 1).up();
+    let own = Setup::new(1).up();
     own.import_quick_to_stop(1);
     for name in ["server.crt", "server.key"] {
         std::fs::copy(nodes.path(name), own.path(name)).expect("a copy");
@@ -246,7 +246,7 @@ fn docker_logs_reads_the_cache(nodes: &Nodes) {
 
 fn the_default_counts(nodes: &Nodes) {
     let flags = "--log-driver=syslog --log-opt=syslog-address=tcp://127.0.0.1:5514 --log-opt=tag=usual --log-opt=max-size=1m";
-    let own = Setup::new("default", 1).flags(&flags.split(' ').collect::<Vec<_>>()).up();
+    let own = Setup::new(1).flags(&flags.split(' ').collect::<Vec<_>>()).up();
     own.import_quick_to_stop(1);
     for name in ["ca.crt", "server.crt", "server.key"] {
         std::fs::copy(nodes.path(name), own.path(name)).expect("a copy");

@@ -1,18 +1,18 @@
 //! A log plug-in: the example of the documents.
 
-use crate::receivers::{Hidden, Receiver};
-use crate::{SOON, await_event, await_no_queue, run};
+use crate::log_drivers::receivers::{Hidden, Receiver};
+use crate::log_drivers::{SOON, await_event, await_no_queue, run};
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
-use acceptance::{packages, wait};
+use acceptance::suite::{Case, case};
+use acceptance::wait;
 
 pub const CASES: &[Case<Nodes>] =
-    &[("a_plugin_gets_all_lines_although_it_and_the_daemon_are_killed", a_plugin_gets_all_lines)];
+    &[case("a_plugin_gets_all_lines_although_it_and_the_daemon_are_killed", a_plugin_gets_all_lines)];
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/plugins/log.py");
 
 fn start(nodes: &Nodes, hidden: &Hidden) -> Receiver {
-    packages::printed(&mut hidden.command("rm -f /run/docker/plugins/prefix.sock"));
+    wait::stdout(&mut hidden.command("rm -f /run/docker/plugins/prefix.sock"));
     let plugin = Receiver::start(nodes, hidden.command(&format!("exec python3 {EXAMPLE}")));
     wait::until("the plug-in listens", SOON, || {
         let found = hidden.command("grep -q '00010000 .*/prefix.sock' /proc/net/unix").status();
@@ -36,7 +36,7 @@ fn a_plugin_gets_all_lines(nodes: &Nodes) {
     let found = plugin.await_count("brief", 10001);
     assert!(found.iter().zip(1..=10000).all(|(line, number)| line["text"] == number.to_string().as_str()));
     assert_eq!(["name", "stream", "text"].map(|key| &found[10000][key]), ["/brief", "stderr", "err"]);
-    assert!(crate::is_now(found[0]["time"].as_f64().expect("a time")));
+    assert!(crate::log_drivers::is_now(found[0]["time"].as_f64().expect("a time")));
     plugin.await_count("stopped", 1);
 
     run(nodes, "-d --name long", "prefix prefix=long", "echo first; sleep 600");
@@ -60,5 +60,5 @@ fn a_plugin_gets_all_lines(nodes: &Nodes) {
     await_no_queue(nodes);
     // The sessions of the plug-in that was killed, of the daemon that was killed, and the last one.
     plugin.await_count("stopped", 3);
-    assert_eq!(packages::printed(&mut hidden.command("ls /run/docker/logging")), "");
+    assert_eq!(wait::stdout(&mut hidden.command("ls /run/docker/logging")), "");
 }

@@ -1,9 +1,9 @@
 //! The receivers, on the node's loopback. Each writes what it has understood to a file, as one JSON object on each line.
 
-use crate::SOON;
+use crate::log_drivers::SOON;
 use acceptance::nodes::Nodes;
 use acceptance::programs::Programs;
-use acceptance::{packages, wait};
+use acceptance::{fixtures, wait};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -53,12 +53,7 @@ impl Receiver {
 
     /// The servers of `servers.js`.
     pub fn servers(nodes: &Nodes) -> Receiver {
-        let tree = packages::once(env!("CARGO_TARGET_TMPDIR"), "log-receivers", |half| {
-            let mut npm = Command::new("npm");
-            npm.args(["install", "--no-audit", "--no-fund", "--no-save", "--ignore-scripts", "--prefix"]);
-            npm.arg(half).args(NODE);
-            npm
-        });
+        let tree = fixtures::npm("log-receivers", &NODE);
         let mut command = Command::new("node");
         command.args(["--eval", include_str!("servers.js")]).env("NODE_PATH", tree.join("node_modules"));
         command.current_dir(nodes.path(""));
@@ -116,9 +111,7 @@ impl Hidden {
     pub fn new(nodes: &Nodes, folder: &str) -> Hidden {
         let hidden =
             Hidden { holder: nodes.playground().nodes[0].holder().to_string(), folder: folder.to_owned() };
-        packages::printed(
-            &mut hidden.command(&format!("mkdir -p {folder} && mount -t tmpfs hidden {folder}")),
-        );
+        wait::stdout(&mut hidden.command(&format!("mkdir -p {folder} && mount -t tmpfs hidden {folder}")));
         hidden
     }
 

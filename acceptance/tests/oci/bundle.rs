@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::lab::{self, Lab};
+use crate::oci::lab::{self, Lab};
 
 /// Time limit for a command of the runtime, and for any condition that is awaited.
 pub const PATIENCE: Duration = Duration::from_secs(15);

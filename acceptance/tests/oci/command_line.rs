@@ -6,7 +6,7 @@ mod general;
 mod run;
 mod show;
 
-use crate::verdict::Property;
+use crate::oci::verdict::Property;
 
 /// The properties of this chapter.
 pub const PROPERTIES: &[&[Property]] =

@@ -9,7 +9,7 @@ mod process;
 mod root;
 mod terminal;
 
-use crate::verdict::Property;
+use crate::oci::verdict::Property;
 
 /// The properties of this chapter.
 pub const PROPERTIES: &[&[Property]] = &[

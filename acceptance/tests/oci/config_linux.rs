@@ -9,7 +9,7 @@ mod properties;
 mod seccomp;
 mod user_namespace;
 
-use crate::verdict::Property;
+use crate::oci::verdict::Property;
 
 /// The properties of this chapter.
 pub const PROPERTIES: &[&[Property]] = &[

@@ -5,9 +5,9 @@ use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
-use crate::exceptions::{Exception, known};
-use crate::lab::Runtime;
-use crate::verdict::Property;
+use crate::oci::exceptions::{Exception, known};
+use crate::oci::lab::Runtime;
+use crate::oci::verdict::Property;
 
 const BEGIN: &str = "<!-- made by the suite: GANTRY_OCI_DOCUMENT=write -->\n";
 const END: &str = "<!-- end of what the suite makes -->\n";

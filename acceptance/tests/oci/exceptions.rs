@@ -1,7 +1,7 @@
 //! Known deviations and their reasons. Every run checks each entry: it is a failure if a listed property
 //! holds after all.
 
-use crate::lab::Runtime;
+use crate::oci::lab::Runtime;
 
 /// How reliably a property fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -360,5 +360,11 @@ pub const EXCEPTIONS: &[Exception] = &[
         certainty: Certainty::Always,
         reason: "only KILL ends a created container of crun 1.8.1",
         properties: &["runtime/kill/created/term"],
+    },
+    Exception {
+        runtime: Runtime::Crun,
+        certainty: Certainty::Always,
+        reason: "crun refuses a hybrid layout, so it runs without the controllers of the unified hierarchy",
+        properties: &["linux/resources/hugepageLimits"],
     },
 ];

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use crate::bundle::parse;
-use crate::lab::Lab;
-use crate::verdict::{Property, property};
+use crate::oci::bundle::parse;
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties of this chapter.
 pub const PROPERTIES: &[&[Property]] = &[&[

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::bundle::Bundle;
+use crate::oci::bundle::Bundle;
 
 /// The runtimes whose exceptions are listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,12 +22,11 @@ impl Runtime {
     /// All runtimes, in the order of the document's columns.
     pub const ALL: [Runtime; 3] = [Runtime::Gantry, Runtime::Runc, Runtime::Crun];
 
-    /// Finds the runtime by the name of its executable.
-    pub fn of(program: &Path) -> Runtime {
-        match program.file_name().and_then(|name| name.to_str()) {
-            Some("runc") => Runtime::Runc,
-            Some("crun") => Runtime::Crun,
-            _ => Runtime::Gantry,
+    fn program(self) -> PathBuf {
+        match self {
+            Runtime::Gantry => crate::engines::gantry_runtime(),
+            Runtime::Runc => "/usr/sbin/runc".into(),
+            Runtime::Crun => "/usr/bin/crun".into(),
         }
     }
 
@@ -50,12 +49,17 @@ pub enum Layout {
     V2,
 }
 
-/// What the cases share.
+impl Layout {
+    /// The layout of this machine.
+    pub fn detect() -> Layout {
+        if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() { Layout::V2 } else { Layout::V1 }
+    }
+}
+
+/// The fixture of a case.
 pub struct Lab {
     /// Path of the runtime's executable.
     pub program: PathBuf,
-    /// Which one it is.
-    pub runtime: Runtime,
     /// The cgroup layout of this machine.
     pub layout: Layout,
     folder: tempfile::TempDir,
@@ -68,8 +72,8 @@ pub fn cgroup_parent() -> String {
 }
 
 impl Lab {
-    /// Opens the lab for the runtime that `OCI_RUNTIME` names. The default is gantry-runtime.
-    pub fn open(program: PathBuf) -> Lab {
+    /// Prepares a directory for the containers of a runtime.
+    pub fn open(runtime: Runtime) -> Lab {
         assert!(
             rustix::process::geteuid().is_root(),
             "this suite needs root: it makes namespaces and cgroups"
@@ -83,9 +87,10 @@ impl Lab {
             fs::copy(from, folder.path().join(name))
                 .unwrap_or_else(|e| panic!("copy {}: {e}", from.display()));
         }
-        let layout =
-            if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() { Layout::V2 } else { Layout::V1 };
-        Lab { runtime: Runtime::of(&program), program, layout, folder, number: AtomicU32::new(0) }
+        if runtime == Runtime::Crun {
+            isolate_crun();
+        }
+        Lab { program: runtime.program(), layout: Layout::detect(), folder, number: AtomicU32::new(0) }
     }
 
     /// A bundle whose container runs the probe.
@@ -125,7 +130,7 @@ impl Drop for Lab {
     }
 }
 
-/// Removes a cgroup of this suite, with the frozen processes and child cgroups that some runtimes leave in
+/// Removes a cgroup of this test, with the frozen processes and child cgroups that some runtimes leave in
 /// it.
 fn clear(folder: &Path) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
@@ -142,17 +147,23 @@ fn clear(folder: &Path) {
         if let Ok(pidfd) = gantry_linux::process::pidfd(pid) {
             // The process may have exited already. 9 is SIGKILL (signal(7)).
             let _ = gantry_linux::process::signal(std::os::fd::AsFd::as_fd(&pidfd), 9);
-            crate::receiver::await_readable(&pidfd, "the end of what a runtime left");
+            crate::oci::receiver::await_readable(&pidfd, "the end of what a runtime left");
         }
     }
     // The directory does not exist in hierarchies that no container used.
     let _ = fs::remove_dir(folder);
 }
 
-/// Skips a case because this machine lacks what it needs. The output shows the reason.
-pub fn skip(reason: impl Into<String>) -> ! {
-    std::panic::panic_any(Skipped(reason.into()))
+/// Moves this thread into a mount namespace for crun, which refuses a hybrid cgroup layout and changes the owner
+/// of the `/dev/null` that it gets as a standard stream.
+fn isolate_crun() {
+    acceptance::layout::hide_unified().expect("hide the unified hierarchy");
+    let script =
+        "mount -t tmpfs null /mnt && cp -a /dev/null /mnt && mount --bind /mnt/null /dev/null && umount /mnt";
+    acceptance::wait::stdout(Command::new("sh").args(["-c", script]));
 }
 
-/// Why a case was skipped.
-pub struct Skipped(pub String);
+/// The requirement of cases that show what happens without SELinux.
+pub fn no_selinux() -> Result<(), &'static str> {
+    acceptance::suite::require(!Path::new("/sys/fs/selinux/enforce").exists(), "this kernel has SELinux")
+}

@@ -3,7 +3,7 @@
 mod descriptors;
 mod operations;
 
-use crate::verdict::Property;
+use crate::oci::verdict::Property;
 
 /// The properties of this chapter.
 pub const PROPERTIES: &[&[Property]] = &[operations::PROPERTIES, descriptors::PROPERTIES];

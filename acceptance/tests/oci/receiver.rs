@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 
-use crate::bundle::PATIENCE;
+use crate::oci::bundle::PATIENCE;
 
 /// The socket.
 pub struct Receiver {

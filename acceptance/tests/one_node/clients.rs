@@ -3,23 +3,23 @@
 
 use acceptance::http;
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    (
+    full(
         "output_never_comes_along_with_the_head_of_an_answer",
         output_never_comes_along_with_the_head_of_an_answer,
     ),
-    ("a_query_may_be_written_by_hand", a_query_may_be_written_by_hand),
-    ("a_refused_upload_is_told_why", a_refused_upload_is_told_why),
-    ("inspections_have_dockers_types", inspections_have_dockers_types),
-    ("ended_execs_are_not_listed", ended_execs_are_not_listed),
-    ("events_of_images_name_them_by_id", events_of_images_name_them_by_id),
-    ("images_have_all_fields_for_older_clients", images_have_all_fields_for_older_clients),
+    full("a_query_may_be_written_by_hand", a_query_may_be_written_by_hand),
+    full("a_refused_upload_is_told_why", a_refused_upload_is_told_why),
+    case("inspections_have_dockers_types", inspections_have_dockers_types),
+    full("ended_execs_are_not_listed", ended_execs_are_not_listed),
+    full("events_of_images_name_them_by_id", events_of_images_name_them_by_id),
+    full("images_have_all_fields_for_older_clients", images_have_all_fields_for_older_clients),
 ];
 
 /// docker-py and others read the response head through a buffer, which they then discard with everything in

@@ -1,17 +1,17 @@
 //! `docker exec`: environment, user, working directory, exit codes, detached commands, input.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("exec_runs_with_environment_user_and_folder", exec_runs_with_environment_user_and_folder),
-    ("exec_passes_exit_codes_and_errors", exec_passes_exit_codes_and_errors),
-    ("exec_detached_goes_on", exec_detached_goes_on),
-    ("exec_takes_input", exec_takes_input),
-    ("exec_ends_with_its_container", exec_ends_with_its_container),
+    case("exec_runs_with_environment_user_and_folder", exec_runs_with_environment_user_and_folder),
+    case("exec_passes_exit_codes_and_errors", exec_passes_exit_codes_and_errors),
+    full("exec_detached_goes_on", exec_detached_goes_on),
+    full("exec_takes_input", exec_takes_input),
+    full("exec_ends_with_its_container", exec_ends_with_its_container),
 ];
 
 fn with_container(nodes: &Nodes, name: &str, body: impl FnOnce()) {

@@ -1,16 +1,16 @@
 //! SIGKILL to the daemon: containers keep running, and the next daemon finds them.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("a_full_disk_is_survived", a_full_disk_is_survived),
-    ("a_killed_daemon_stops_nothing", a_killed_daemon_stops_nothing),
-    ("exits_while_the_daemon_is_away_are_known", exits_while_the_daemon_is_away_are_known),
-    (
+    full("a_full_disk_is_survived", a_full_disk_is_survived),
+    case("a_killed_daemon_stops_nothing", a_killed_daemon_stops_nothing),
+    full("exits_while_the_daemon_is_away_are_known", exits_while_the_daemon_is_away_are_known),
+    full(
         "a_daemon_killed_again_and_again_while_it_works_stays_sound",
         a_daemon_killed_again_and_again_while_it_works_stays_sound,
     ),
@@ -165,7 +165,7 @@ fn exits_while_the_daemon_is_away_are_known(nodes: &Nodes) {
     nodes.kill_daemon(1);
     let root = format!("/proc/{pid}/root/tmp/go");
     std::fs::write(&root, "").unwrap_or_else(|e| panic!("write {root}: {e}"));
-    crate::lifecycle::kill(phoenix);
+    crate::one_node::lifecycle::kill(phoenix);
     wait::until("it ends", Duration::from_secs(5), || {
         wait::that(!std::path::Path::new(&root).exists(), "still there")
     });

@@ -1,18 +1,18 @@
 //! Copying files into and out of containers: cp, export, diff, commit.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("cp_both_ways_running_and_stopped", cp_both_ways_running_and_stopped),
-    ("cp_does_not_leave_the_container", cp_does_not_leave_the_container),
-    (
+    case("cp_both_ways_running_and_stopped", cp_both_ways_running_and_stopped),
+    full("cp_does_not_leave_the_container", cp_does_not_leave_the_container),
+    full(
         "cp_of_a_folders_content_makes_the_folder_that_was_named",
         cp_of_a_folders_content_makes_the_folder_that_was_named,
     ),
-    ("diff_commit_and_run_the_result", diff_commit_and_run_the_result),
-    ("export_and_import", export_and_import),
+    case("diff_commit_and_run_the_result", diff_commit_and_run_the_result),
+    case("export_and_import", export_and_import),
 ];
 
 fn cp_both_ways_running_and_stopped(nodes: &Nodes) {

@@ -1,16 +1,16 @@
 //! Undocumented behaviour of dockerd on which scripts and compose files rely.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use std::os::unix::fs::chown;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("variables_without_a_value_are_dropped", variables_without_a_value_are_dropped),
-    ("copied_files_keep_the_numbers_of_their_owners", copied_files_keep_the_numbers_of_their_owners),
-    ("the_runtime_is_also_called_runc", the_runtime_is_also_called_runc),
-    ("images_of_one_second_have_an_order", images_of_one_second_have_an_order),
-    ("a_created_container_joins_a_network_anew", a_created_container_joins_a_network_anew),
+    full("variables_without_a_value_are_dropped", variables_without_a_value_are_dropped),
+    full("copied_files_keep_the_numbers_of_their_owners", copied_files_keep_the_numbers_of_their_owners),
+    full("the_runtime_is_also_called_runc", the_runtime_is_also_called_runc),
+    full("images_of_one_second_have_an_order", images_of_one_second_have_an_order),
+    full("a_created_container_joins_a_network_anew", a_created_container_joins_a_network_anew),
 ];
 
 fn variables_without_a_value_are_dropped(nodes: &Nodes) {

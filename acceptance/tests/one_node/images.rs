@@ -2,20 +2,20 @@
 
 use acceptance::image::Image;
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("images_tag_inspect_history_rmi", images_tag_inspect_history_rmi),
-    ("save_and_load_round_trip", save_and_load_round_trip),
-    ("push_and_pull_round_trip", push_and_pull_round_trip),
-    ("pull_says_what_is_wrong", pull_says_what_is_wrong),
-    ("images_in_use_are_kept", images_in_use_are_kept),
-    ("login_asks_the_registry", login_asks_the_registry),
-    ("images_of_other_tools_run", images_of_other_tools_run),
-    ("an_image_is_mounted_in_another", an_image_is_mounted_in_another),
-    ("replaced_images_are_collected_from_the_registry", replaced_images_are_collected_from_the_registry),
-    ("a_hostile_archive_is_refused_whole", a_hostile_archive_is_refused_whole),
+    case("images_tag_inspect_history_rmi", images_tag_inspect_history_rmi),
+    case("save_and_load_round_trip", save_and_load_round_trip),
+    case("push_and_pull_round_trip", push_and_pull_round_trip),
+    full("pull_says_what_is_wrong", pull_says_what_is_wrong),
+    full("images_in_use_are_kept", images_in_use_are_kept),
+    case("login_asks_the_registry", login_asks_the_registry),
+    full("images_of_other_tools_run", images_of_other_tools_run),
+    full("an_image_is_mounted_in_another", an_image_is_mounted_in_another),
+    case("replaced_images_are_collected_from_the_registry", replaced_images_are_collected_from_the_registry),
+    case("a_hostile_archive_is_refused_whole", a_hostile_archive_is_refused_whole),
 ];
 
 fn images_tag_inspect_history_rmi(nodes: &Nodes) {

@@ -1,31 +1,31 @@
 //! From create to rm: states, exit codes, and the output of ps, wait, events and inspect in each state.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case};
 use acceptance::wait;
 use std::time::{Duration, Instant};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("version_and_info_answer", version_and_info_answer),
-    ("run_prints_output_and_passes_the_exit_code", run_prints_output_and_passes_the_exit_code),
-    ("run_rm_leaves_nothing", run_rm_leaves_nothing),
-    (
+    case("version_and_info_answer", version_and_info_answer),
+    case("run_prints_output_and_passes_the_exit_code", run_prints_output_and_passes_the_exit_code),
+    case("run_rm_leaves_nothing", run_rm_leaves_nothing),
+    case(
         "create_start_stop_restart_rm_go_through_the_states",
         create_start_stop_restart_rm_go_through_the_states,
     ),
-    ("kill_pause_unpause_wait", kill_pause_unpause_wait),
-    (
+    case("kill_pause_unpause_wait", kill_pause_unpause_wait),
+    case(
         "stop_sends_the_stop_signal_and_kills_after_the_timeout",
         stop_sends_the_stop_signal_and_kills_after_the_timeout,
     ),
-    ("restart_policies_restart", restart_policies_restart),
-    ("health_checks_change_the_health", health_checks_change_the_health),
-    ("events_tell_a_containers_life", events_tell_a_containers_life),
-    ("ps_filters_and_formats", ps_filters_and_formats),
-    ("rename_top_stats_update", rename_top_stats_update),
-    ("input_reaches_the_process_and_ends", input_reaches_the_process_and_ends),
-    ("attach_shows_output_and_the_exit_code", attach_shows_output_and_the_exit_code),
+    case("restart_policies_restart", restart_policies_restart),
+    case("health_checks_change_the_health", health_checks_change_the_health),
+    case("events_tell_a_containers_life", events_tell_a_containers_life),
+    case("ps_filters_and_formats", ps_filters_and_formats),
+    case("rename_top_stats_update", rename_top_stats_update),
+    case("input_reaches_the_process_and_ends", input_reaches_the_process_and_ends),
+    case("attach_shows_output_and_the_exit_code", attach_shows_output_and_the_exit_code),
 ];
 
 fn version_and_info_answer(nodes: &Nodes) {

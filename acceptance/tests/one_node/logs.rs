@@ -1,19 +1,19 @@
 //! `docker logs`: streams, tails, timestamps, following, rotation.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::io::{BufRead, BufReader};
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("logs_keep_streams_apart_and_tail", logs_keep_streams_apart_and_tail),
-    ("logs_since_until_and_timestamps", logs_since_until_and_timestamps),
-    ("logs_follow_until_the_end", logs_follow_until_the_end),
-    ("logs_rotate_by_size", logs_rotate_by_size),
-    ("long_lines_come_back_whole", long_lines_come_back_whole),
-    ("log_driver_none_keeps_nothing", log_driver_none_keeps_nothing),
+    case("logs_keep_streams_apart_and_tail", logs_keep_streams_apart_and_tail),
+    full("logs_since_until_and_timestamps", logs_since_until_and_timestamps),
+    case("logs_follow_until_the_end", logs_follow_until_the_end),
+    case("logs_rotate_by_size", logs_rotate_by_size),
+    full("long_lines_come_back_whole", long_lines_come_back_whole),
+    full("log_driver_none_keeps_nothing", log_driver_none_keeps_nothing),
 ];
 
 fn logs_keep_streams_apart_and_tail(nodes: &Nodes) {

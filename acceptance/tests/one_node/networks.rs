@@ -1,36 +1,36 @@
 //! Networks of one node: names, addresses, published ports, isolation.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("network_create_ls_inspect_rm", network_create_ls_inspect_rm),
-    ("containers_find_each_other_by_name_and_alias", containers_find_each_other_by_name_and_alias),
-    ("links_are_names_for_one_container", links_are_names_for_one_container),
-    (
+    case("network_create_ls_inspect_rm", network_create_ls_inspect_rm),
+    case("containers_find_each_other_by_name_and_alias", containers_find_each_other_by_name_and_alias),
+    full("links_are_names_for_one_container", links_are_names_for_one_container),
+    case(
         "links_on_the_default_bridge_are_hosts_and_variables",
         links_on_the_default_bridge_are_hosts_and_variables,
     ),
-    ("a_shared_network_namespace_shares_its_name", a_shared_network_namespace_shares_its_name),
-    ("networks_are_apart", networks_are_apart),
-    ("connect_and_disconnect_while_running", connect_and_disconnect_while_running),
-    ("fixed_addresses", fixed_addresses),
-    ("addresses_stay_over_restarts_and_successors", addresses_stay_over_restarts_and_successors),
-    ("options_of_networks_act_or_are_told", options_of_networks_act_or_are_told),
-    ("published_ports_answer_and_free", published_ports_answer_and_free),
-    (
+    case("a_shared_network_namespace_shares_its_name", a_shared_network_namespace_shares_its_name),
+    full("networks_are_apart", networks_are_apart),
+    full("connect_and_disconnect_while_running", connect_and_disconnect_while_running),
+    full("fixed_addresses", fixed_addresses),
+    full("addresses_stay_over_restarts_and_successors", addresses_stay_over_restarts_and_successors),
+    full("options_of_networks_act_or_are_told", options_of_networks_act_or_are_told),
+    case("published_ports_answer_and_free", published_ports_answer_and_free),
+    full(
         "published_ports_follow_the_networks_of_a_container",
         published_ports_follow_the_networks_of_a_container,
     ),
-    ("ipv6_beside_ipv4", ipv6_beside_ipv4),
-    ("ipv6_alone", ipv6_alone),
-    ("publish_all_and_udp", publish_all_and_udp),
-    ("host_and_none", host_and_none),
-    ("macvlan_reaches_the_parents_segment", macvlan_reaches_the_parents_segment),
-    ("prune_removes_what_is_unused", prune_removes_what_is_unused),
+    case("ipv6_beside_ipv4", ipv6_beside_ipv4),
+    full("ipv6_alone", ipv6_alone),
+    full("publish_all_and_udp", publish_all_and_udp),
+    full("host_and_none", host_and_none),
+    case("macvlan_reaches_the_parents_segment", macvlan_reaches_the_parents_segment),
+    case("prune_removes_what_is_unused", prune_removes_what_is_unused),
 ];
 
 fn network_create_ls_inspect_rm(nodes: &Nodes) {

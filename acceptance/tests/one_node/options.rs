@@ -1,26 +1,26 @@
 //! The flags of `docker run`, each checked from inside the container.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("environment_hostname_workdir_user", environment_hostname_workdir_user),
-    ("env_file_and_labels", env_file_and_labels),
-    ("entrypoint_replaces_and_command_is_its_argument", entrypoint_replaces_and_command_is_its_argument),
-    ("limits_reach_the_cgroup", limits_reach_the_cgroup),
-    ("memory_limit_kills_and_says_so", memory_limit_kills_and_says_so),
-    ("ulimits_and_sysctls", ulimits_and_sysctls),
-    ("read_only_root_with_tmpfs", read_only_root_with_tmpfs),
-    ("capabilities_are_dockers_and_change", capabilities_are_dockers_and_change),
-    ("security_options", security_options),
-    ("privileged_and_devices", privileged_and_devices),
-    ("init_reaps_and_forwards", init_reaps_and_forwards),
-    ("pid_host_and_container_namespaces", pid_host_and_container_namespaces),
-    ("other_runtimes_run_too", other_runtimes_run_too),
-    ("groups_come_from_the_image", groups_come_from_the_image),
+    case("environment_hostname_workdir_user", environment_hostname_workdir_user),
+    full("env_file_and_labels", env_file_and_labels),
+    full("entrypoint_replaces_and_command_is_its_argument", entrypoint_replaces_and_command_is_its_argument),
+    case("limits_reach_the_cgroup", limits_reach_the_cgroup),
+    full("memory_limit_kills_and_says_so", memory_limit_kills_and_says_so),
+    full("ulimits_and_sysctls", ulimits_and_sysctls),
+    case("read_only_root_with_tmpfs", read_only_root_with_tmpfs),
+    case("capabilities_are_dockers_and_change", capabilities_are_dockers_and_change),
+    case("security_options", security_options),
+    case("privileged_and_devices", privileged_and_devices),
+    full("init_reaps_and_forwards", init_reaps_and_forwards),
+    full("pid_host_and_container_namespaces", pid_host_and_container_namespaces),
+    case("other_runtimes_run_too", other_runtimes_run_too),
+    full("groups_come_from_the_image", groups_come_from_the_image),
 ];
 
 /// Runs a script in a container with these flags, and returns its output.

@@ -3,18 +3,21 @@
 
 use acceptance::http;
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("bad_bodies_get_400_and_say_why", bad_bodies_get_400_and_say_why),
-    ("unknown_things_get_404", unknown_things_get_404),
-    ("conflicts_get_409", conflicts_get_409),
-    ("versions_are_negotiated", versions_are_negotiated),
-    ("cluster_calls_without_a_cluster_get_503", cluster_calls_without_a_cluster_get_503),
-    ("a_container_that_cannot_start_says_why_everywhere", a_container_that_cannot_start_says_why_everywhere),
-    ("bad_flags_are_refused", bad_flags_are_refused),
-    ("the_daemon_still_answers", the_daemon_still_answers),
+    case("bad_bodies_get_400_and_say_why", bad_bodies_get_400_and_say_why),
+    full("unknown_things_get_404", unknown_things_get_404),
+    full("conflicts_get_409", conflicts_get_409),
+    case("versions_are_negotiated", versions_are_negotiated),
+    full("cluster_calls_without_a_cluster_get_503", cluster_calls_without_a_cluster_get_503),
+    full(
+        "a_container_that_cannot_start_says_why_everywhere",
+        a_container_that_cannot_start_says_why_everywhere,
+    ),
+    full("bad_flags_are_refused", bad_flags_are_refused),
+    full("the_daemon_still_answers", the_daemon_still_answers),
 ];
 
 fn bad_bodies_get_400_and_say_why(nodes: &Nodes) {

@@ -2,13 +2,19 @@
 
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::private_registry::{PASSWORD, PrivateRegistry};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("a_private_authority_has_to_be_trusted", a_private_authority_has_to_be_trusted),
-    ("login_push_pull_and_logout_at_a_private_registry", login_push_pull_and_logout_at_a_private_registry),
-    ("users_of_a_private_registry_change_while_it_runs", users_of_a_private_registry_change_while_it_runs),
+    full("a_private_authority_has_to_be_trusted", a_private_authority_has_to_be_trusted),
+    case(
+        "login_push_pull_and_logout_at_a_private_registry",
+        login_push_pull_and_logout_at_a_private_registry,
+    ),
+    full(
+        "users_of_a_private_registry_change_while_it_runs",
+        users_of_a_private_registry_change_while_it_runs,
+    ),
 ];
 
 fn a_private_authority_has_to_be_trusted(nodes: &Nodes) {

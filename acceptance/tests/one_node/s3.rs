@@ -3,8 +3,8 @@
 use acceptance::docker::{Answer, answer};
 use acceptance::nodes::{IMAGE, Nodes, gantry};
 use acceptance::object_store::{ObjectStore, SECRET, Way};
-use acceptance::suite::Case;
-use acceptance::wait;
+use acceptance::suite::{Case, case, full};
+use acceptance::{fixtures, wait};
 use rustix::fs::{XattrFlags, setxattr};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,14 @@ use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("s3_holds_a_registry_with_a_replica_and_a_cache", s3_holds_a_registry_with_a_replica_and_a_cache),
-    ("s3_holds_the_backup_of_a_volume", s3_holds_the_backup_of_a_volume),
-    ("a_backup_keeps_owners_modes_and_attributes", a_backup_keeps_owners_modes_and_attributes),
-    ("a_damaged_or_interrupted_backup_restores_nothing", a_damaged_or_interrupted_backup_restores_nothing),
+    case("s3_holds_a_registry_with_a_replica_and_a_cache", s3_holds_a_registry_with_a_replica_and_a_cache)
+        .requires(fixtures::micromamba),
+    full("s3_holds_the_backup_of_a_volume", s3_holds_the_backup_of_a_volume).requires(fixtures::micromamba),
+    case("a_backup_keeps_owners_modes_and_attributes", a_backup_keeps_owners_modes_and_attributes),
+    full(
+        "a_damaged_or_interrupted_backup_restores_nothing",
+        a_damaged_or_interrupted_backup_restores_nothing,
+    ),
 ];
 
 const LONG: Duration = Duration::from_secs(120);
@@ -27,8 +31,7 @@ fn on_node(nodes: &Nodes, mut command: Command) -> Answer {
 }
 
 fn s3_holds_a_registry_with_a_replica_and_a_cache(nodes: &Nodes) {
-    let (store, docker) =
-        (ObjectStore::start(nodes, env!("CARGO_TARGET_TMPDIR"), Way::Plain), nodes.docker(1));
+    let (store, docker) = (ObjectStore::start(nodes, Way::Plain), nodes.docker(1));
     let storage = "--storage=s3://tests/images?part-size=5m";
     let origin = store.registry(nodes, 5601, &[storage, "--replicate-to=127.0.0.1:5602"]);
     // A layer of several parts.
@@ -93,7 +96,7 @@ fn folder_of(nodes: &Nodes, volume: &str) -> PathBuf {
 }
 
 fn s3_holds_the_backup_of_a_volume(nodes: &Nodes) {
-    let store = ObjectStore::start(nodes, env!("CARGO_TARGET_TMPDIR"), Way::Tls);
+    let store = ObjectStore::start(nodes, Way::Tls);
     let run = |line: &str, variables: &[(&str, &str)]| {
         let mut command = nodes.cli(1).command(line.split(' '));
         store.tell(&mut command);

@@ -3,17 +3,18 @@
 mod desk;
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
-use acceptance::{plugin, wait};
+use acceptance::suite::{Case, case, full};
+use acceptance::{fixtures, plugin, wait};
 use desk::Desk;
 use serde_json::{Value, json};
 use std::time::Duration;
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("signatures_of_cosign_count_for_their_own_image_and_signer", signatures_of_cosign),
-    ("signatures_of_notation_count_until_they_expire", signatures_of_notation),
-    ("no_way_to_pull_fetches_a_layer_without_signatures", no_way_to_pull_without_signatures),
-    ("signatures_are_needed_of_plugins_caches_applications_and_mirrors_too", plugins_caches_and_mirrors),
+    case("signatures_of_cosign_count_for_their_own_image_and_signer", signatures_of_cosign)
+        .requires(fixtures::micromamba),
+    full("signatures_of_notation_count_until_they_expire", signatures_of_notation),
+    full("no_way_to_pull_fetches_a_layer_without_signatures", no_way_to_pull_without_signatures),
+    full("signatures_are_needed_of_plugins_caches_applications_and_mirrors_too", plugins_caches_and_mirrors),
 ];
 
 const OLD: &str = "--new-bundle-format=false";

@@ -3,7 +3,7 @@
 
 use acceptance::http;
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -12,13 +12,13 @@ use std::time::Duration;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("a_client_that_pauses_gets_everything", a_client_that_pauses_gets_everything),
-    ("output_reaches_clients_that_do_not_upgrade", output_reaches_clients_that_do_not_upgrade),
-    ("frames_follow_the_start_of_an_exec", frames_follow_the_start_of_an_exec),
-    ("a_websocket_is_a_containers_terminal", a_websocket_is_a_containers_terminal),
-    ("clients_that_never_read_leave_no_memory_behind", clients_that_never_read_leave_no_memory_behind),
-    ("a_wait_may_come_after_the_removal", a_wait_may_come_after_the_removal),
-    ("a_wait_answers_after_the_output", a_wait_answers_after_the_output),
+    full("a_client_that_pauses_gets_everything", a_client_that_pauses_gets_everything),
+    full("output_reaches_clients_that_do_not_upgrade", output_reaches_clients_that_do_not_upgrade),
+    full("frames_follow_the_start_of_an_exec", frames_follow_the_start_of_an_exec),
+    case("a_websocket_is_a_containers_terminal", a_websocket_is_a_containers_terminal),
+    full("clients_that_never_read_leave_no_memory_behind", clients_that_never_read_leave_no_memory_behind),
+    full("a_wait_may_come_after_the_removal", a_wait_may_come_after_the_removal),
+    full("a_wait_answers_after_the_output", a_wait_answers_after_the_output),
 ];
 
 /// The pause is longer than any time-out that a server might use for a slow reader, and there is more output

@@ -1,27 +1,27 @@
 //! What every container gets without asking: the engine's files, users and groups, ports, cgroups.
 
-use crate::options::inside;
+use crate::one_node::options::inside;
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    (
+    full(
         "programs_without_rights_listen_on_low_ports_and_ping",
         programs_without_rights_listen_on_low_ports_and_ping,
     ),
-    ("the_primary_group_counts_as_a_group", the_primary_group_counts_as_a_group),
-    (
+    full("the_primary_group_counts_as_a_group", the_primary_group_counts_as_a_group),
+    full(
         "the_engines_files_are_there_whatever_the_image_has",
         the_engines_files_are_there_whatever_the_image_has,
     ),
-    (
+    full(
         "a_read_only_container_cannot_change_the_engines_files",
         a_read_only_container_cannot_change_the_engines_files,
     ),
-    ("ipc_and_cgroups_are_as_asked", ipc_and_cgroups_are_as_asked),
-    ("a_daemon_without_control_groups_says_so_at_once", a_daemon_without_control_groups_says_so_at_once),
-    ("a_file_for_the_daemon_is_judged_without_a_start", a_file_for_the_daemon_is_judged_without_a_start),
+    full("ipc_and_cgroups_are_as_asked", ipc_and_cgroups_are_as_asked),
+    full("a_daemon_without_control_groups_says_so_at_once", a_daemon_without_control_groups_says_so_at_once),
+    full("a_file_for_the_daemon_is_judged_without_a_start", a_file_for_the_daemon_is_judged_without_a_start),
 ];
 
 fn programs_without_rights_listen_on_low_ports_and_ping(nodes: &Nodes) {

@@ -1,14 +1,14 @@
 //! Terminals: `docker run -it` and `docker exec -it` in a real pseudo-terminal, created by script(1).
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::terminal;
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("run_it_has_a_terminal_of_the_right_size", run_it_has_a_terminal_of_the_right_size),
-    ("exec_it_has_a_terminal", exec_it_has_a_terminal),
-    ("detach_keys_leave_it_running", detach_keys_leave_it_running),
+    case("run_it_has_a_terminal_of_the_right_size", run_it_has_a_terminal_of_the_right_size),
+    case("exec_it_has_a_terminal", exec_it_has_a_terminal),
+    full("detach_keys_leave_it_running", detach_keys_leave_it_running),
 ];
 
 /// Runs a docker line in a terminal and types this input.

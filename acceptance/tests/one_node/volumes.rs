@@ -1,19 +1,22 @@
 //! Volumes and mounts.
 
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 
 /// The cases.
 pub const CASES: &[Case<Nodes>] = &[
-    ("volume_create_ls_inspect_rm", volume_create_ls_inspect_rm),
-    ("a_volume_outlives_its_containers", a_volume_outlives_its_containers),
-    ("binds_are_seen_on_both_sides", binds_are_seen_on_both_sides),
-    ("a_new_volume_takes_the_images_content", a_new_volume_takes_the_images_content),
-    ("a_bound_folder_and_a_part_of_a_volume_are_filled", a_bound_folder_and_a_part_of_a_volume_are_filled),
-    ("volumes_from_and_anonymous_ones", volumes_from_and_anonymous_ones),
-    ("read_only_holds_for_the_mounts_below_a_bind", read_only_holds_for_the_mounts_below_a_bind),
-    ("mounts_spread_as_the_bind_says", mounts_spread_as_the_bind_says),
-    ("a_missing_bind_source_is_refused_by_mount", a_missing_bind_source_is_refused_by_mount),
+    case("volume_create_ls_inspect_rm", volume_create_ls_inspect_rm),
+    case("a_volume_outlives_its_containers", a_volume_outlives_its_containers),
+    case("binds_are_seen_on_both_sides", binds_are_seen_on_both_sides),
+    case("a_new_volume_takes_the_images_content", a_new_volume_takes_the_images_content),
+    full(
+        "a_bound_folder_and_a_part_of_a_volume_are_filled",
+        a_bound_folder_and_a_part_of_a_volume_are_filled,
+    ),
+    full("volumes_from_and_anonymous_ones", volumes_from_and_anonymous_ones),
+    full("read_only_holds_for_the_mounts_below_a_bind", read_only_holds_for_the_mounts_below_a_bind),
+    full("mounts_spread_as_the_bind_says", mounts_spread_as_the_bind_says),
+    full("a_missing_bind_source_is_refused_by_mount", a_missing_bind_source_is_refused_by_mount),
 ];
 
 fn volume_create_ls_inspect_rm(nodes: &Nodes) {

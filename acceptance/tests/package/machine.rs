@@ -2,8 +2,7 @@
 
 use acceptance::docker::{Answer, answer};
 use acceptance::nodes::gantry;
-use acceptance::suite::Fixture;
-use acceptance::{image, packages, wait};
+use acceptance::{fixtures, image, wait};
 use gantry_linux::cgroup::{Cgroup, Hierarchies};
 use std::cell::RefCell;
 use std::fs;
@@ -11,15 +10,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Name of the machine's cgroup and of its folder.
-const NAME: &str = "gantry-package";
 /// The time that anything may take on a loaded host.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Lets dpkg neither wait for the disk nor index man pages.
 const HURRY: &str =
     "echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/99mmdebstrap; rm -f /var/lib/man-db/auto-update";
-/// Undoes that until the next case.
+/// Undoes that.
 pub const TAKE_TIME: &str = "rm /etc/dpkg/dpkg.cfg.d/99mmdebstrap; touch /var/lib/man-db/auto-update";
 
 /// The machine. The packages and an image's files are in /root, where all commands run.
@@ -32,24 +29,24 @@ pub struct Machine {
 
 /// Debian, with what makes apt slow on a real machine: lists of packages, and the index of man pages.
 fn debian() -> PathBuf {
-    packages::once(env!("CARGO_TARGET_TMPDIR"), "systemd-machine", |half| {
+    fixtures::built_by("systemd-machine", |path| {
         let mut command = Command::new("mmdebstrap");
         command.args(["--quiet", "--variant=apt", "--dpkgopt=force-unsafe-io", "--skip=cleanup/apt/lists"]);
         command.arg("--include=systemd-sysv,dbus,ca-certificates,man-db");
-        command.arg("bookworm").arg(half).arg("deb http://deb.debian.org/debian bookworm main");
+        command.arg("bookworm").arg(path).arg("deb http://deb.debian.org/debian bookworm main");
         command
     })
 }
 
 impl Machine {
-    /// Boots a fresh one. First removes what a killed run has left.
+    /// Boots a fresh one.
     pub fn new() -> Self {
-        let cgroup = Hierarchies::detect().and_then(|all| Cgroup::at(&all.only_unified(), NAME));
+        let name = format!("gantry-package-{}", std::process::id());
+        let cgroup = Hierarchies::detect().and_then(|all| Cgroup::at(&all.only_unified(), &name));
         let cgroup = cgroup.unwrap_or_else(|e| panic!("find the cgroups: {e}"));
-        let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(NAME);
+        let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         let machine = Self { root, cgroup, parent: RefCell::default() };
-        machine.remove();
-        packages::printed(Command::new("cp").arg("--archive").arg(debian()).arg(&machine.root));
+        wait::stdout(Command::new("cp").arg("--archive").arg(debian()).arg(&machine.root));
         let own = || gantry().with_file_name("package/gantry.deb");
         let deb = std::env::var_os("GANTRY_DEB").map_or_else(own, PathBuf::from);
         let beside = |name| (deb.with_file_name(name), name);
@@ -150,19 +147,6 @@ impl Machine {
         }
         // The machine's mounts were its own, and are gone.
         let _none = fs::remove_dir_all(&self.root);
-    }
-}
-
-impl Fixture for Machine {
-    fn restore(&self) -> Result<(), String> {
-        self.ok(HURRY);
-        let Answer { code, err, .. } = self.try_run(
-            "dpkg --purge gantry-docker gantry docker-cli
-             rm -rf /var/lib/gantry /etc/systemd/system/gantry* /srv/*
-             systemctl reset-failed
-             journalctl --rotate --vacuum-time 1us",
-        );
-        wait::that(code == 0, err)
     }
 }
 

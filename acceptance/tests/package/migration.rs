@@ -1,7 +1,7 @@
 //! `gantry migrate` where systemd runs Debian's Docker, with all defaults.
 
-use crate::machine::Machine;
-use acceptance::packages;
+use crate::package::machine::Machine;
+use acceptance::{fixtures, wait};
 use std::process::Command;
 
 const ENGINE: &str = "docker -H unix:///var/run/docker.sock info --format '{{.DockerRootDir}}'";
@@ -9,22 +9,20 @@ const STATES: &str = "systemctl is-active docker.service docker.socket || true";
 
 /// Debian's Docker with what it needs, beyond what the machine has. The machine has no network.
 fn bring_docker(machine: &Machine) {
-    let downloaded = packages::once(env!("CARGO_TARGET_TMPDIR"), "docker-packages", |half| {
+    let downloaded = fixtures::built_by("docker-packages", |path| {
         let script = "mkdir \"$0\" && cd \"$0\" && apt-get -qq -o APT::Sandbox::User=root download docker.io containerd runc tini";
         let mut command = Command::new("sh");
-        command.args(["-c", script]).arg(half);
+        command.args(["-c", script]).arg(path);
         command
     });
-    packages::printed(
-        Command::new("cp").arg("--recursive").arg(downloaded).arg(machine.path("srv/packages")),
-    );
+    wait::stdout(Command::new("cp").arg("--recursive").arg(downloaded).arg(machine.path("srv/packages")));
     machine.ok(r#"mkdir -p /etc/docker
          echo '{"iptables": false, "live-restore": true, "exec-opts": ["native.cgroupdriver=cgroupfs"]}' >/etc/docker/daemon.json
          dpkg --force-depends --install /srv/packages/*.deb"#);
 }
 
 pub fn docker_rests_after_a_switch_also_after_a_boot(machine: &Machine) {
-    crate::install(machine);
+    crate::package::install(machine);
     bring_docker(machine);
     machine.ok("docker import image.tar sample
          docker run -d --name web --restart always --stop-signal KILL -v data:/data -v /var/run/docker.sock:/socket sample sleep 1000

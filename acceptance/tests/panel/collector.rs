@@ -1,7 +1,7 @@
 //! Those who collect logs, traces and alerts: stand-ins that listen on the nodes, and OpenTelemetry's own receiver.
 
 use super::Bench;
-use acceptance::{packages, wait};
+use acceptance::{fixtures, wait};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Where the suite's nodes send logs and traces.
+/// Where the nodes send logs and traces.
 const COLLECTOR: &str = "127.0.0.1:4318";
 
 /// The container's words and the request that made it.
@@ -88,8 +88,7 @@ impl Receiver<'_> {
 
     fn start(bench: &Bench) -> Receiver<'_> {
         let name = "otel-tui";
-        let folder =
-            packages::once(env!("CARGO_TARGET_TMPDIR"), name, |half| packages::download(half, &[name]));
+        let folder = fixtures::conda(&["otel-tui=0.7.1"]);
         let program = folder.join("bin").join(name);
         let id = bench.nodes.path("receiver.pid");
         let line = format!(

@@ -5,7 +5,6 @@ use acceptance::http::request;
 use acceptance::wait;
 use serde_json::Value;
 use std::net::TcpListener;
-use std::path::Path;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -50,7 +49,7 @@ pub fn rules(bench: &Bench) {
     for listener in &listeners {
         listener.set_nonblocking(true).expect("don't block");
     }
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("panel/rules.json");
+    let file = bench.nodes.path("panel/rules.json");
     let write = |text: &str| std::fs::write(&file, text).expect("write the rules");
     let docker = bench.nodes.docker(1);
     docker.ok_args(&["run", "-d", "--name", "spinner", "sample:1", "sh", "-c", "while :; do :; done"]);

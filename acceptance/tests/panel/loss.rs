@@ -40,7 +40,7 @@ pub fn api_flags(folder: &Path) -> Vec<String> {
 /// `gantry panel` finds the others by itself, by their sockets or by TLS, and prefers those that the user has named.
 pub fn loss(bench: &Bench) {
     let nodes = &bench.nodes;
-    let tls = tls_flags(&Path::new(env!("CARGO_TARGET_TMPDIR")).join("panel"));
+    let tls = tls_flags(&nodes.path("panel"));
     let far = |flags: &[String]| {
         Panel::by(&nodes.cli(1), &format!("--host tcp://{}:2376 {} panel", nodes.address(1), flags.join(" ")))
     };

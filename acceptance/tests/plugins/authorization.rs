@@ -1,7 +1,7 @@
 //! Authorization plug-ins.
 
-use crate::{Bench, Running};
-use acceptance::suite::Case;
+use crate::plugins::{Bench, Running};
+use acceptance::suite::{Case, case, full};
 use acceptance::{http, wait};
 use std::process::Stdio;
 use tempfile::TempDir;
@@ -11,8 +11,8 @@ const ANSWER: &str = "AuthZPlugin.AuthZRes";
 const NO: &str = r#"{"Allow":false,"Msg":"no"}"#;
 
 pub const CASES: &[Case<()>] = &[
-    ("each request and each answer passes the plug-in, and without it nothing does", each_request),
-    ("a plug-in knows the client of a TLS connection by its certificate", by_certificate),
+    case("each request and each answer passes the plug-in, and without it nothing does", each_request),
+    full("a plug-in knows the client of a TLS connection by its certificate", by_certificate),
 ];
 
 fn start(home: &TempDir) -> Running {

@@ -1,15 +1,15 @@
-//! Log plug-ins that the engine runs, and those that give lines back. The suite `log_drivers` kills one.
+//! Log plug-ins that the engine runs, and those that give lines back. The area `log_drivers` kills one.
 
-use crate::{Bench, SOON};
-use acceptance::suite::Case;
+use crate::plugins::{Bench, SOON};
+use acceptance::suite::{Case, full};
 use acceptance::{plugin, wait};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 pub const CASES: &[Case<()>] = &[
-    ("a managed log plug-in gets the lines, also those that came while it was disabled", managed),
-    ("without a cache, docker logs asks the plug-in", read_back),
+    full("a managed log plug-in gets the lines, also those that came while it was disabled", managed),
+    full("without a cache, docker logs asks the plug-in", read_back),
 ];
 
 fn managed(_: &()) {

@@ -1,20 +1,20 @@
 //! Managed plug-ins, which the engine installs and runs.
 
-use crate::{Bench, SOON};
+use crate::plugins::{Bench, SOON};
 use acceptance::docker::Docker;
 use acceptance::private_registry::{PASSWORD, PrivateRegistry};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::{plugin, wait};
 use serde_json::{Value, json};
 use std::path::Path;
 
 pub const CASES: &[Case<()>] = &[
-    ("a plug-in is created, pushed, installed, set, upgraded and removed by docker", by_docker),
-    ("a plug-in is created, pushed, installed, set, upgraded and removed by gantry", by_gantry),
-    ("a plug-in outlives the daemon, and is started again when it ends", lives_on),
-    ("a plug-in that does not come up says why, and stays disabled", does_not_come_up),
-    ("a managed plug-in's mount point is one of its own folders", stays_inside),
-    ("a metrics plug-in gets the figures, also from the next daemon", figures),
+    case("a plug-in is created, pushed, installed, set, upgraded and removed by docker", by_docker),
+    full("a plug-in is created, pushed, installed, set, upgraded and removed by gantry", by_gantry),
+    full("a plug-in outlives the daemon, and is started again when it ends", lives_on),
+    full("a plug-in that does not come up says why, and stays disabled", does_not_come_up),
+    full("a managed plug-in's mount point is one of its own folders", stays_inside),
+    full("a metrics plug-in gets the figures, also from the next daemon", figures),
 ];
 
 impl Bench {

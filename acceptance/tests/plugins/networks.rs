@@ -1,7 +1,7 @@
 //! Network and IPAM plug-ins.
 
-use crate::{Bench, SOON};
-use acceptance::suite::Case;
+use crate::plugins::{Bench, SOON};
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::json;
 use std::process::{Command, Stdio};
@@ -11,11 +11,11 @@ const REQUEST: &str = "IpamDriver.RequestAddress";
 const RELEASE: &str = "IpamDriver.ReleaseAddress";
 
 pub const CASES: &[Case<()>] = &[
-    ("containers find each other in a network of two plug-ins, which get everything back", whole_life),
-    ("a network plug-in that refuses, lies or hangs leaves nothing behind", faults_of_the_driver),
-    ("an IPAM plug-in that lies is refused, and one that forgets is told again", faults_of_addresses),
-    ("a network plug-in gives addresses, names and routes, and gets its link back", all_of_its_own),
-    ("an application runs in a network of plug-ins", of_a_service),
+    case("containers find each other in a network of two plug-ins, which get everything back", whole_life),
+    full("a network plug-in that refuses, lies or hangs leaves nothing behind", faults_of_the_driver),
+    full("an IPAM plug-in that lies is refused, and one that forgets is told again", faults_of_addresses),
+    full("a network plug-in gives addresses, names and routes, and gets its link back", all_of_its_own),
+    full("an application runs in a network of plug-ins", of_a_service),
 ];
 
 fn ip(bench: &Bench, line: &str) -> String {

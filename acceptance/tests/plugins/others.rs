@@ -1,12 +1,13 @@
 //! Plug-ins that others wrote. Both mount with FUSE inside their own namespace, so their mounts have to propagate.
 
-use crate::{Bench, SOON};
-use acceptance::suite::Case;
-use acceptance::{packages, plugin, wait};
+use crate::plugins::{Bench, SOON};
+use acceptance::suite::{Case, case, full};
+use acceptance::{fixtures, plugin, wait};
 use serde_json::{Value, json};
 use std::process::Command;
 
-pub const CASES: &[Case<()>] = &[("rclone serves volumes", rclone), ("easyfuse serves volumes", easyfuse)];
+pub const CASES: &[Case<()>] =
+    &[case("rclone serves volumes", rclone), full("easyfuse serves volumes", easyfuse)];
 
 const SOCKET: &str = "/run/docker/plugins/p.sock";
 
@@ -17,7 +18,7 @@ fn rclone(_: &()) {
 }
 
 fn easyfuse(_: &()) {
-    let installed = packages::once(env!("CARGO_TARGET_TMPDIR"), "easyfuse-0.2.1", |folder| {
+    let installed = fixtures::built_by("easyfuse-0.2.1", |folder| {
         let mut pip = Command::new("/usr/bin/python3");
         pip.args(["-m", "pip", "install", "--quiet", "docker-volume-easyfuse==0.2.1", "--target"])
             .arg(folder);

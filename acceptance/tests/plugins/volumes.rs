@@ -1,8 +1,8 @@
 //! Volume plug-ins that somebody else runs.
 
-use crate::{Bench, Running, SOON};
+use crate::plugins::{Bench, Running, SOON};
 use acceptance::programs::Programs;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::{cluster, wait};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -12,13 +12,13 @@ const MOUNT: &str = "VolumeDriver.Mount";
 const UNMOUNT: &str = "VolumeDriver.Unmount";
 
 pub const CASES: &[Case<()>] = &[
-    ("a volume of a plug-in is created, filled, used, copied from and removed", whole_life),
-    ("volumes that were made or removed elsewhere are seen, and never pruned", made_elsewhere),
-    ("a plug-in that hangs, lies, dies or floods holds up only its own volumes", faults),
-    ("each mount is undone, whether the daemon or the plug-in was away", undone),
-    ("a removal that hangs or fails loses no volume, and does not hold up the daemon", removals),
-    ("sockets and files of other users are refused", owners),
-    ("a service finds its global volume on whichever node it runs", in_a_cluster),
+    case("a volume of a plug-in is created, filled, used, copied from and removed", whole_life),
+    full("volumes that were made or removed elsewhere are seen, and never pruned", made_elsewhere),
+    full("a plug-in that hangs, lies, dies or floods holds up only its own volumes", faults),
+    full("each mount is undone, whether the daemon or the plug-in was away", undone),
+    full("a removal that hangs or fails loses no volume, and does not hold up the daemon", removals),
+    full("sockets and files of other users are refused", owners),
+    full("a service finds its global volume on whichever node it runs", in_a_cluster),
 ];
 
 fn start(bench: &Bench, scope: &str) -> (Running, PathBuf) {

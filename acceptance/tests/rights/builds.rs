@@ -1,17 +1,13 @@
 //! Builds of limited clients: each way to build works, and no way leads to the host or to another team.
 
-#[path = "../builds/project.rs"]
-mod project;
-#[path = "../builds/stock.rs"]
-mod stock;
-
-use crate::{Site, has, refused, succeeds, tls_flags};
+use crate::builds::project::Project;
+use crate::builds::stock;
+use crate::rights::{Site, has, refused, succeeds, tls_flags};
 use acceptance::cluster::SOON;
 use acceptance::docker::{self, Answer, Docker};
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
-use acceptance::{http, wait};
-use project::Project;
+use acceptance::suite::{Case, full};
+use acceptance::{fixtures, http, wait};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::MetadataExt;
@@ -19,12 +15,17 @@ use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
 pub const CASES: &[Case<Site>] = &[
-    ("each way to build works through a scoped socket, and gives the team's image", ways),
-    ("a build finds no secret, cache, session or record of another team", secrets),
-    ("a build neither uses nor replaces another team's image", images),
-    ("the steps of a build get no more of the host than containers do", steps),
-    ("the daemon reads and fetches nothing of the host for a limited build", host),
-    ("users build with a certificate or a token, and a build ends with its right", users),
+    full("each way to build works through a scoped socket, and gives the team's image", ways)
+        .requires(fixtures::micromamba),
+    full("a build finds no secret, cache, session or record of another team", secrets)
+        .requires(fixtures::micromamba),
+    full("a build neither uses nor replaces another team's image", images).requires(fixtures::micromamba),
+    full("the steps of a build get no more of the host than containers do", steps)
+        .requires(fixtures::micromamba),
+    full("the daemon reads and fetches nothing of the host for a limited build", host)
+        .requires(fixtures::micromamba),
+    full("users build with a certificate or a token, and a build ends with its right", users)
+        .requires(fixtures::micromamba),
 ];
 
 const A: &str = "deployer,label=team=a";

@@ -1,13 +1,13 @@
 //! The table of docs/rights.md, cell by cell: a real request that needs this right, from each role, and from a user who has
 //! all rights but this one. An allowed request mostly fails later, so that its thing stays.
 
-use crate::{PASSWORD, Site};
+use crate::rights::{PASSWORD, Site};
 use acceptance::http::{self, Reply};
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use serde_json::{Value, json};
 
-pub const CASES: &[Case<Site>] = &[("each cell of the table of verbs, kinds and roles holds", cells)];
+pub const CASES: &[Case<Site>] = &[full("each cell of the table of verbs, kinds and roles holds", cells)];
 
 const ROLES: [&str; 4] = ["viewer", "operator", "deployer", "administrator"];
 

@@ -1,26 +1,27 @@
 //! Other people's clients behind scoped sockets: a proxy, and what a CI job runs.
 
-#[allow(dead_code)]
-#[path = "../clients/packages.rs"]
-mod python;
-
-use crate::{Site, has, refused, succeeds};
+use crate::clients::packages as python;
+use crate::rights::{Site, has, refused, succeeds};
 use acceptance::cluster::SOON;
 use acceptance::docker::{self, Docker};
 use acceptance::image::{Image, Rootfs};
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
-use acceptance::{newest, packages, wait};
+use acceptance::suite::{Case, case, full};
+use acceptance::{fixtures, forky, wait};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 pub const CASES: &[Case<Site>] = &[
-    ("Traefik finds its team's containers through a socket that only reads, also after a restart", traefik),
-    (
+    full(
+        "Traefik finds its team's containers through a socket that only reads, also after a restart",
+        traefik,
+    )
+    .requires(fixtures::micromamba),
+    full(
         "docker-py and Testcontainers work through a scoped socket, and the reaper takes only its own",
         testcontainers,
     ),
-    ("docker compose and gantry up run an application through a scoped socket", applications),
+    case("docker compose and gantry up run an application through a scoped socket", applications),
 ];
 
 /// Imports an image with busybox, a program of this machine, and the libraries that it needs.
@@ -41,9 +42,7 @@ fn import_program(docker: &Docker, name: &str, program: &Path, script: &str) {
 }
 
 fn traefik(site: &Site) {
-    let tree = packages::once(env!("CARGO_TARGET_TMPDIR"), "traefik", |half| {
-        packages::download(half, &["traefik=3.6.12"])
-    });
+    let tree = fixtures::conda(&["traefik=3.6.12"]);
     let (root, socket) = (site.docker(1), site.socket("proxy", "read,label=team=a"));
     let flags = "--entrypoints.web.address=:80 --providers.docker.endpoint=unix:///api/docker.sock \
                  --providers.providersThrottleDuration=10ms --log.level=DEBUG";
@@ -121,7 +120,7 @@ os._exit(0)
 fn testcontainers(site: &Site) {
     use std::io::{BufRead, BufReader, Write};
     let (root, socket) = (site.docker(1), site.socket("ci", "all,label=team=ci"));
-    let client = || newest::docker().expect("Debian's newest Docker").join("usr/bin/docker");
+    let client = || forky::docker().join("usr/bin/docker");
     match std::env::var_os("GANTRY_RYUK") {
         Some(ryuk) => import_program(root, "reaper", Path::new(&ryuk), "exec /program"),
         None => import_program(root, "reaper", &client(), REAPER),
@@ -164,9 +163,7 @@ volumes:
 
 fn applications(site: &Site) {
     let socket = site.socket("ci", "deployer,label=team=ci");
-    let compose = newest::docker()
-        .expect("Debian's newest Docker")
-        .join("usr/libexec/docker/cli-plugins/docker-compose");
+    let compose = forky::docker().join("usr/libexec/docker/cli-plugins/docker-compose");
     let (good, bad) = (site.path("good.yml"), site.path("bad.yml"));
     std::fs::write(&good, APPLICATION).expect("a file");
     std::fs::write(&bad, APPLICATION.replace("data:/data", "/:/data")).expect("a file");

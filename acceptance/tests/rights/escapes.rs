@@ -1,22 +1,22 @@
 //! The back doors of a team that has all rights for its own things, one by one.
 
-use crate::{Site, has, refused, shows, succeeds};
+use crate::rights::{Site, has, refused, shows, succeeds};
 use acceptance::cluster::running;
 use acceptance::docker::Docker;
 use acceptance::image::{self, Image};
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use serde_json::{Value, json};
 
 pub const CASES: &[Case<Site>] = &[
-    ("a container or a service that is allowed gets nothing of the host", host),
-    ("a team neither sees nor touches another's containers, volumes and networks", neighbours),
-    ("a team gets into no task, secret or volume of another, also on other nodes", tasks),
-    ("labels give nothing to another owner, and take nothing from one", labels),
-    ("a container gets no socket with more rights than its maker has", sockets),
-    ("a name that a task's node finds later leads to nothing of another team", later),
-    ("labels and releases order nothing that their maker may not do", orders),
-    ("a team neither runs nor replaces the image of another", images),
+    full("a container or a service that is allowed gets nothing of the host", host),
+    full("a team neither sees nor touches another's containers, volumes and networks", neighbours),
+    full("a team gets into no task, secret or volume of another, also on other nodes", tasks),
+    case("labels give nothing to another owner, and take nothing from one", labels),
+    full("a container gets no socket with more rights than its maker has", sockets),
+    full("a name that a task's node finds later leads to nothing of another team", later),
+    full("labels and releases order nothing that their maker may not do", orders),
+    full("a team neither runs nor replaces the image of another", images),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -410,7 +410,9 @@ fn sockets(site: &Site) {
     assert_eq!(stolen.ok("whoami -f {{.Name}}"), "socket:a");
     refused(&inside, "token create --user boss", "create,kind=rights");
     has(
-        &inside.with_input("login --cluster -u boss --password-stdin", crate::PASSWORD.as_bytes()).err,
+        &inside
+            .with_input("login --cluster -u boss --password-stdin", crate::rights::PASSWORD.as_bytes())
+            .err,
         &["nobody logs in"],
     );
 
@@ -418,7 +420,9 @@ fn sockets(site: &Site) {
     let carol = site.user("carol", "viewer,label=team=a create,kind=socket");
     has(&carol.fails("socket create hers --only read").err, &["Log in for that"]);
     let carol = site.cli(1).with("DOCKER_CONFIG", site.path("carol").to_string_lossy());
-    succeeds(&carol.with_input("login --cluster -u carol --password-stdin", crate::PASSWORD.as_bytes()));
+    succeeds(
+        &carol.with_input("login --cluster -u carol --password-stdin", crate::rights::PASSWORD.as_bytes()),
+    );
     let hers = site.docker(1).at(carol.ok("socket create hers --only administrator").as_ref());
     assert_eq!(hers.ok("ps -aq").lines().count(), 1);
     has(

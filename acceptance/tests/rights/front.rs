@@ -1,15 +1,15 @@
 //! Teams at the front door: functions, and who decides who may come in.
 
-use crate::{Site, has, refused, succeeds};
+use crate::rights::{Site, has, refused, succeeds};
 use acceptance::cluster::SOON;
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use acceptance::{request, wait};
 
 pub const CASES: &[Case<Site>] = &[
-    ("a function and its calls belong to a team", owned),
-    ("each call of a function counts in a quota", counted),
-    ("no team decides who comes in at another's door", doors),
+    full("a function and its calls belong to a team", owned),
+    full("each call of a function counts in a quota", counted),
+    full("no team decides who comes in at another's door", doors),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";

@@ -1,21 +1,21 @@
 //! The panel, without a browser.
 
-use crate::web::{Web, answers};
-use crate::{PASSWORD, Site, has};
+use crate::rights::web::{Web, answers};
+use crate::rights::{PASSWORD, Site, has};
 use acceptance::cluster::SOON;
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use acceptance::{http, wait};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
 pub const CASES: &[Case<Site>] = &[
-    ("the_panel_acts_as_its_user_on_every_node", the_panel_acts_as_its_user_on_every_node),
-    ("the_panel_shows_live_what_may_be_read_now", the_panel_shows_live_what_may_be_read_now),
-    ("a_link_to_the_panel_is_worth_what_its_maker_is", a_link_to_the_panel_is_worth_what_its_maker_is),
-    ("the_panels_old_passwords_need_a_user", the_panels_old_passwords_need_a_user),
-    (
+    full("the_panel_acts_as_its_user_on_every_node", the_panel_acts_as_its_user_on_every_node),
+    full("the_panel_shows_live_what_may_be_read_now", the_panel_shows_live_what_may_be_read_now),
+    full("a_link_to_the_panel_is_worth_what_its_maker_is", a_link_to_the_panel_is_worth_what_its_maker_is),
+    full("the_panels_old_passwords_need_a_user", the_panels_old_passwords_need_a_user),
+    full(
         "a_deployment_in_the_panel_reads_nothing_of_the_host",
         a_deployment_in_the_panel_reads_nothing_of_the_host,
     ),

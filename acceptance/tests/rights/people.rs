@@ -1,10 +1,10 @@
 //! Users at the socket and over TLS: log-ins, their ends, nodes that are cut off, and the audit log.
 
-use crate::{PASSWORD, Site, has, refused, shows, succeeds, tls_flags};
+use crate::rights::{PASSWORD, Site, has, refused, shows, succeeds, tls_flags};
 use acceptance::cluster::SOON;
 use acceptance::docker::{self, Answer, Docker};
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::{http, wait};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
@@ -13,13 +13,13 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Stdio};
 
 pub const CASES: &[Case<Site>] = &[
-    ("without users all is as before, and with them certificates and accounts are users", first_user),
-    ("a user logs in at any manager, has its groups' rights, and can ask for them", sessions),
-    ("an ended session, an expired token and a lost right end their streams", ends),
-    ("guessed passwords are slowed down, also when many come at once", guesses),
-    ("two administrators who remove each other leave one", last_administrator),
-    ("a worker that is cut off and restarted keeps the rules, and has no password", cut_off),
-    ("the audit log has what was done and refused on all nodes, and no secret", audit),
+    full("without users all is as before, and with them certificates and accounts are users", first_user),
+    case("a user logs in at any manager, has its groups' rights, and can ask for them", sessions),
+    full("an ended session, an expired token and a lost right end their streams", ends),
+    full("guessed passwords are slowed down, also when many come at once", guesses),
+    full("two administrators who remove each other leave one", last_administrator),
+    full("a worker that is cut off and restarted keeps the rules, and has no password", cut_off),
+    case("the audit log has what was done and refused on all nodes, and no secret", audit),
 ];
 
 /// Runs a client in the network of a node, against its API over TLS.
@@ -176,7 +176,6 @@ fn ends(site: &Site) {
 fn guesses(site: &Site) {
     let token = site.token("alice", "viewer");
     site.settle();
-    // No other case logs in at this node, which will remember these.
     let socket = site.docker(3).socket();
     let guess = |password: &str| {
         http::request(

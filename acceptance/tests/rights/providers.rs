@@ -1,23 +1,23 @@
 //! OpenID Connect, with a certified provider from npm (`provider.mjs`). curl is the browser, and once chromium.
 
-use crate::web::{PANEL, Web, answers};
-use crate::{Site, has, succeeds};
+use crate::rights::web::{PANEL, Web, answers};
+use crate::rights::{Site, has, succeeds};
 use acceptance::cluster::SOON;
 use acceptance::docker::{self, Answer};
 use acceptance::http::{self, Reply};
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
-use acceptance::{packages, wait};
+use acceptance::suite::{Case, case, full};
+use acceptance::{fixtures, wait};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 pub const CASES: &[Case<Site>] = &[
-    ("the_command_line_logs_in_at_a_provider", the_command_line_logs_in_at_a_provider),
-    ("a_provider_takes_no_user_over", a_provider_takes_no_user_over),
-    ("wrong_tokens_and_replays_give_no_session", wrong_tokens_and_replays_give_no_session),
-    (
+    case("the_command_line_logs_in_at_a_provider", the_command_line_logs_in_at_a_provider),
+    full("a_provider_takes_no_user_over", a_provider_takes_no_user_over),
+    full("wrong_tokens_and_replays_give_no_session", wrong_tokens_and_replays_give_no_session),
+    full(
         "a_browser_logs_in_at_a_provider_and_reads_refusals",
         a_browser_logs_in_at_a_provider_and_reads_refusals,
     ),
@@ -37,12 +37,7 @@ struct Provider<'s> {
 
 impl<'s> Provider<'s> {
     fn start(site: &'s Site, from: &'static str) -> Self {
-        let tree = packages::once(env!("CARGO_TARGET_TMPDIR"), "oidc-provider-8.8.1", |half| {
-            let mut npm = Command::new("npm");
-            npm.args(["install", "--no-audit", "--no-fund", "--no-save", "--ignore-scripts", "--prefix"]);
-            npm.arg(half).arg(PACKAGE);
-            npm
-        });
+        let tree = fixtures::npm("oidc-provider", &[PACKAGE]);
         let mut node = Command::new("node");
         node.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/rights/provider.mjs"))
             .arg(tree)

@@ -1,20 +1,20 @@
 //! The daemon's own registry. How the rights combine with its own settings is tested in the crate `registry`.
 
-use crate::web::{Web, answers};
-use crate::{PASSWORD, Site, has, refused, succeeds};
+use crate::rights::web::{Web, answers};
+use crate::rights::{PASSWORD, Site, has, refused, succeeds};
 use acceptance::cluster::SOON;
 use acceptance::nodes::IMAGE;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::Value;
 
 pub const CASES: &[Case<Site>] = &[
-    ("repositories_have_the_rights_of_the_cluster", repositories_have_the_rights_of_the_cluster),
-    (
+    case("repositories_have_the_rights_of_the_cluster", repositories_have_the_rights_of_the_cluster),
+    full(
         "the_registry_remembers_a_password_but_not_for_guessers",
         the_registry_remembers_a_password_but_not_for_guessers,
     ),
-    (
+    full(
         "a_workers_registry_takes_tokens_and_is_closed_while_it_starts",
         a_workers_registry_takes_tokens_and_is_closed_while_it_starts,
     ),

@@ -1,6 +1,6 @@
 //! curl on a node, for the panel, the registry and providers.
 
-use crate::Site;
+use crate::rights::Site;
 use acceptance::http::Reply;
 use acceptance::wait;
 use serde_json::{Value, json};
@@ -73,7 +73,7 @@ impl<'s> Web<'s> {
     /// The same client, logged in at the panel as a user.
     #[track_caller]
     pub fn as_user(&self, name: &str) -> Self {
-        self.bearing(&self.session(&json!({"User": name, "Password": crate::PASSWORD})))
+        self.bearing(&self.session(&json!({"User": name, "Password": crate::rights::PASSWORD})))
     }
 
     /// The lines of the audit log that are about this address: `USER VERB KIND NAME OUTCOME`.

@@ -1,6 +1,6 @@
 //! Migrations that are refused, fail or are interrupted.
 
-use crate::machine::{Kind, Machine};
+use crate::switching::machine::{Kind, Machine};
 use acceptance::wait;
 use std::io::{BufRead, BufReader};
 

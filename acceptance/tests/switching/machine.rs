@@ -3,7 +3,7 @@
 use acceptance::docker::Docker;
 use acceptance::image::{self, Image};
 use acceptance::nodes::Nodes;
-use acceptance::{newest, packages, wait};
+use acceptance::{forky, wait};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -38,19 +38,19 @@ pub struct Machine {
 
 /// The folder that stands for `/` with the newest Docker and its plug-ins.
 pub fn newest() -> PathBuf {
-    newest::docker().unwrap_or_else(|why| panic!("get Docker 28: {why}"))
+    forky::docker()
 }
 
 impl Machine {
     pub fn new(kind: Kind) -> Self {
-        let nodes = Nodes::up("migrate", 1);
+        let nodes = Nodes::up(1);
         let node = nodes.playground().node(1).expect("a node").clone();
         let (folder, cgroup, holder) =
             (node.data.with_file_name("docker"), format!("/{}-docker", node.cgroup), node.holder());
         std::fs::create_dir(&folder).expect("a folder for Docker");
         let machine = Self { nodes, kind, folder, cgroup, holder, daemon: RefCell::default() };
         // As on a machine that has just booted. Docker then lets the firewall drop what it has not allowed itself.
-        packages::printed(machine.inside("sh").args(["-c", "echo 0 > /proc/sys/net/ipv4/ip_forward"]));
+        wait::stdout(machine.inside("sh").args(["-c", "echo 0 > /proc/sys/net/ipv4/ip_forward"]));
         machine.start_docker();
         machine
     }
@@ -95,7 +95,7 @@ impl Machine {
     pub fn stop_docker(&self) {
         let pidfile = self.folder.join("pid");
         let pid = std::fs::read_to_string(&pidfile).expect("a running Docker");
-        packages::printed(Command::new("kill").arg(pid.trim()));
+        wait::stdout(Command::new("kill").arg(pid.trim()));
         let program = format!("/proc/{}/exe", pid.trim());
         self.until("Docker ends", || wait::that(std::fs::read_link(&program).is_err(), self.log()));
     }
@@ -117,7 +117,7 @@ impl Machine {
 
     /// What purging Docker's package does.
     pub fn remove_dockers_folder(&self) {
-        packages::printed(self.inside("sh").args(["-c", "umount \"$0\"; rm -r \"$0\""]).arg(self.root()));
+        wait::stdout(self.inside("sh").args(["-c", "umount \"$0\"; rm -r \"$0\""]).arg(self.root()));
     }
 
     /// The stock client at Docker's socket, whoever answers there.
@@ -174,7 +174,7 @@ impl Machine {
     /// The checksums of all that Docker has outside the content of volumes.
     pub fn records(&self) -> String {
         let script = "cd \"$0\" && find . -type f ! -path '*/_data/*' ! -path ./plugins/tmp -size -1024k -print0 | sort -z | xargs -0 cksum";
-        packages::printed(Command::new("sh").args(["-c", script]).arg(self.root()))
+        wait::stdout(Command::new("sh").args(["-c", script]).arg(self.root()))
     }
 
     pub fn gantry_is_empty(&self) {

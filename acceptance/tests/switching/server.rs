@@ -1,9 +1,9 @@
 //! A server as people have it: PostgreSQL with data, a Compose project of five services behind nginx, a private registry, a
 //! container in the host's network, and one with a fixed address.
 
-use crate::machine::{self, Machine};
+use crate::switching::machine::{self, Machine};
 use acceptance::docker::Docker;
-use acceptance::{image, packages, wait};
+use acceptance::{fixtures, image, wait};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -47,12 +47,12 @@ ldd $files usr/local/bin/* | grep -o '[ 	]/[^ ]*' | sort -u | xargs cp -L --pare
 tar cf ../servers.tar *"#;
 
 fn servers() -> PathBuf {
-    let gather = |half: &std::path::Path| {
+    let gather = |path: &std::path::Path| {
         let mut command = Command::new("sh");
-        command.args(["-c", GATHER]).arg(half);
+        command.args(["-c", GATHER]).arg(path);
         command
     };
-    packages::once(env!("CARGO_TARGET_TMPDIR"), "switching", gather).join("servers.tar")
+    fixtures::built_by("switching", gather).join("servers.tar")
 }
 
 pub struct Server<'m> {

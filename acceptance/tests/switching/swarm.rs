@@ -1,6 +1,6 @@
 //! A swarm of one node.
 
-use crate::machine::{Kind, Machine};
+use crate::switching::machine::{Kind, Machine};
 use acceptance::wait;
 use std::io::{BufRead, BufReader};
 

@@ -1,10 +1,10 @@
 //! The interface for the schedulers of others, by hand and with the example.
 
-use crate::{has, shows};
+use crate::teams::{has, shows};
 use acceptance::cluster::SOON;
 use acceptance::http::{self, Reply};
 use acceptance::nodes::{IMAGE, Nodes};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
@@ -13,8 +13,14 @@ use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 pub const CASES: &[Case<Nodes>] = &[
-    ("a scheduler gets offers within its quota, launches and kills, and hears of it at any manager", by_hand),
-    ("the example places a batch while another scheduler hoards offers, and while the leader dies", example),
+    case(
+        "a scheduler gets offers within its quota, launches and kills, and hears of it at any manager",
+        by_hand,
+    ),
+    full(
+        "the example places a batch while another scheduler hoards offers, and while the leader dies",
+        example,
+    ),
 ];
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/scheduler.py");
 

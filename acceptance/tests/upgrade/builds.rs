@@ -9,24 +9,21 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The `gantry` with which the nodes start: the older build, or the current one if there is no older one.
+/// The `gantry` of the older build, with its `gantry-runtime` in the same directory.
 pub fn before() -> PathBuf {
-    std::env::var_os("GANTRY_BEFORE").map_or_else(gantry, PathBuf::from)
+    std::env::var_os("GANTRY_BEFORE")
+        .expect("GANTRY_BEFORE is not set: run this with cargo xtask test")
+        .into()
 }
 
-/// Whether there is an older build.
-pub fn is_upgrade() -> bool {
-    before() != gantry()
+/// Replaces the programs of the older build with the current ones, on this node only.
+pub fn install_current(nodes: &Nodes, number: usize) {
+    bind(nodes, number, folder(&gantry()), folder(&before()));
 }
 
-/// Gives a node the programs of the current build, stops its daemon as a service manager does, and starts it
-/// again.
-pub fn renew(nodes: &Nodes, number: usize) {
+/// Stops a node's daemon as a service manager does, and starts it again.
+pub fn restart(nodes: &Nodes, number: usize) {
     let daemon = daemon(nodes, number);
-    if is_upgrade() {
-        // The other nodes keep the old programs.
-        bind(nodes, number, folder(&gantry()), folder(&before()));
-    }
     kill_process(daemon, Signal::TERM).unwrap_or_else(|e| panic!("stop the daemon of node {number}: {e}"));
     wait::until("the daemon has ended", Duration::from_secs(20), || {
         wait::that(test_kill_process(daemon).is_err(), "it runs")

@@ -1,25 +1,29 @@
 //! A running cluster is upgraded to the current build, node by node, while clients keep sending requests.
 
-use crate::builds::{before, is_upgrade, renew};
-use crate::containers;
-use crate::holdings::Holdings;
+use crate::upgrade::builds::{before, install_current, restart};
+use crate::upgrade::containers;
+use crate::upgrade::holdings::Holdings;
 use acceptance::cluster::{SOON, image, running, values, with_image};
 use acceptance::nodes::{Nodes, Setup, client_of};
 use acceptance::request;
-use acceptance::suite::Case;
+use acceptance::suite::{Case, full};
 use acceptance::traffic::{Ask, Traffic};
 use acceptance::wait;
 use std::time::Instant;
 
 /// The cases.
-pub const CASES: &[Case<()>] = &[(
-    "a_cluster_is_upgraded_node_by_node_and_no_request_is_lost",
-    a_cluster_is_upgraded_node_by_node_and_no_request_is_lost,
-)];
+pub const CASES: &[Case<()>] = &[
+    full("a cluster is restarted node by node and no request is lost", |()| roll(Setup::new(3), |_, _| ()))
+        .serial(),
+    full("a cluster of the previous build is upgraded node by node and no request is lost", |()| {
+        roll(Setup::new(3).run_by(before()), install_current);
+    })
+    .serial(),
+];
 
-fn a_cluster_is_upgraded_node_by_node_and_no_request_is_lost(_: &()) {
-    println!("  from {}", if is_upgrade() { "the build before" } else { "today's build: a restart" });
-    let nodes = with_image(Setup::new("upgrade", 3).run_by(before()).up());
+/// Calls `prepare` for each node and then restarts its daemon, while clients send requests.
+fn roll(setup: Setup, prepare: fn(&Nodes, usize)) {
+    let nodes = with_image(setup.up());
     make_services(&nodes);
     nodes.all().iter().for_each(|docker| containers::make(docker, &image(&nodes)));
     let cluster = Holdings::of_cluster(nodes.docker(1));
@@ -29,7 +33,8 @@ fn a_cluster_is_upgraded_node_by_node_and_no_request_is_lost(_: &()) {
     let begun = Instant::now();
     for number in [3, 1, 2] {
         println!("  after {:.1} s: node {number}", begun.elapsed().as_secs_f64());
-        renew(&nodes, number);
+        prepare(&nodes, number);
+        restart(&nodes, number);
         wait::until("the cluster is as it was", SOON, || {
             cluster.are_in(&Holdings::of_cluster(nodes.docker(number)))
         });

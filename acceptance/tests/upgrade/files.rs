@@ -1,39 +1,49 @@
 //! The files of a node after a power failure: the current build starts with what the older build left on
 //! disk.
-//!
-//! Without an older build, the suite uses the archive beside this file. `GANTRY_SAVE=1`, together with an
-//! older build, replaces that archive.
 
-use crate::builds::{before, bind, is_upgrade};
-use crate::containers;
+use crate::upgrade::builds::{before, bind, install_current};
+use crate::upgrade::containers;
 use acceptance::image::{Image, sample_rootfs};
 use acceptance::nodes::{IMAGE, Nodes, Setup};
-use acceptance::suite::Case;
+use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use gantry_cli::playground::Node;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 /// The cases.
-pub const CASES: &[Case<()>] =
-    &[("a_node_starts_on_the_files_of_the_build_before", a_node_starts_on_the_files_of_the_build_before)];
+pub const CASES: &[Case<()>] = &[
+    case("a node starts on saved files after a power failure", from_saved_files),
+    full("a node starts on the files of the previous build after a power failure", from_the_previous_build),
+];
 
 /// The files that the build of commit 9637184 left.
 const SAVED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/upgrade/node.tar.zst");
 /// The directory in which that node ran. Its records contain absolute paths.
 const PLACE: &str = "/var/lib/gantry-playground/files/node1";
 
-fn a_node_starts_on_the_files_of_the_build_before(_: &()) {
-    let archive = if is_upgrade() { left_by_the_build_before() } else { PathBuf::from(SAVED) };
-    let nodes = Nodes::up("files", 1);
+fn from_saved_files(_: &()) {
+    let nodes = Nodes::up(1);
     let node = node(&nodes);
-    let _place = (!is_upgrade()).then(|| Place::show(&nodes, &node.data));
+    let _place = Place::show(&nodes, &node.data);
     power_off(&nodes);
-    for folder in [&node.data, &node.run] {
-        clear(folder);
-    }
-    tar(&["-x", "-C"], &node.data, &archive, &[]);
+    clear(&node.data);
+    extract(Path::new(SAVED), &node.data);
+    power_on_and_check(&nodes);
+}
+
+fn from_the_previous_build(_: &()) {
+    let nodes = Setup::new(1).run_by(before()).up();
+    Image::new(&sample_rootfs()).change("ENV PATH=/usr/bin:/bin").import(nodes.docker(1), IMAGE);
+    containers::make(nodes.docker(1), IMAGE);
+    install_current(&nodes, 1);
+    power_off(&nodes);
+    power_on_and_check(&nodes);
+}
+
+fn power_on_and_check(nodes: &Nodes) {
+    clear(&node(nodes).run);
     nodes.playground().set_link(1, true).unwrap_or_else(|e| panic!("{e}"));
     nodes.start_daemon(1);
 
@@ -60,38 +70,21 @@ fn power_off(nodes: &Nodes) {
     nodes.playground().kill_node(1).unwrap_or_else(|e| panic!("{e}"));
 }
 
-/// Runs a node of the older build, fills it, and returns an archive of its files.
-fn left_by_the_build_before() -> PathBuf {
-    let nodes = Setup::new("files", 1).run_by(before()).up();
-    let node = node(&nodes);
-    let image = Image::new(&sample_rootfs()).change("ENV PATH=/usr/bin:/bin");
-    image.import(nodes.docker(1), IMAGE);
-    containers::make(nodes.docker(1), IMAGE);
-    power_off(&nodes);
-    let archive = std::env::temp_dir().join("gantry-node-before.tar.zst");
-    let archive = if std::env::var_os("GANTRY_SAVE").is_some() { PathBuf::from(SAVED) } else { archive };
-    tar(&["-c", "-C"], &node.data, &archive, &["."]);
-    archive
-}
-
-/// Makes the files visible to the node at the paths that its records contain. With `GANTRY_SUITE_TAG` they
-/// are in another directory.
+/// Makes the files visible to the node at the paths that its records contain.
 struct Place;
 
 impl Place {
     fn show(nodes: &Nodes, data: &Path) -> Self {
-        if data != Path::new(PLACE) {
-            std::fs::create_dir_all(PLACE).unwrap_or_else(|e| panic!("make {PLACE}: {e}"));
-            bind(nodes, 1, data, Path::new(PLACE));
-        }
+        std::fs::create_dir_all(PLACE).unwrap_or_else(|e| panic!("make {PLACE}: {e}"));
+        bind(nodes, 1, data, Path::new(PLACE));
         Self
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // This removes the directory only if it is empty. Otherwise it may belong to somebody else.
-        let _ = std::fs::remove_dir(PLACE);
+        // Only empty directories are removed.
+        Path::new(PLACE).ancestors().take(2).for_each(|path| drop(std::fs::remove_dir(path)));
     }
 }
 
@@ -107,18 +100,9 @@ fn clear(folder: &Path) {
     }
 }
 
-/// Runs tar with options for everything that a layer may contain: numeric owners, extended attributes, sparse
-/// files.
-fn tar(act: &[&str], folder: &Path, archive: &Path, what: &[&str]) {
-    let mut command = Command::new("tar");
-    command.args(act).arg(folder).args([
-        "--zstd",
-        "--numeric-owner",
-        "--xattrs",
-        "--xattrs-include=*",
-        "--sparse",
-    ]);
-    command.arg("-f").arg(archive).args(what);
-    let output = wait::output(&mut command).unwrap_or_else(|e| panic!("start tar: {e}"));
-    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+/// Extracts everything that a layer may contain: numeric owners, extended attributes and sparse files.
+fn extract(archive: &Path, directory: &Path) {
+    let mut tar = Command::new("tar");
+    tar.args(["--extract", "--zstd", "--numeric-owner", "--xattrs", "--xattrs-include=*", "--sparse"]);
+    wait::stdout(tar.arg("--directory").arg(directory).arg("--file").arg(archive));
 }

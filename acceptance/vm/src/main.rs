@@ -11,15 +11,13 @@ mod mounts;
 mod selinux;
 mod systemd;
 
-use std::panic::catch_unwind;
+use libtest_mimic::{Arguments, Trial};
 use std::process::ExitCode;
-use std::time::Instant;
 
 /// A check: its name, which says what it shows, and its code.
 pub type Case = (&'static str, fn());
 
 fn main() -> ExitCode {
-    let wanted: Vec<String> = std::env::args().skip(1).collect();
     let name = std::env::args().next().unwrap_or_default();
     let cases = match name.rsplit('/').next() {
         Some("checkpoint") => checkpoint::CASES.to_vec(),
@@ -32,21 +30,12 @@ fn main() -> ExitCode {
         std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists(),
         "vm-guest runs in the guest of cargo xtask vm only"
     );
-    std::panic::set_hook(Box::new(|info| println!("  {info}")));
-    let mut failed = 0;
-    for (name, case) in cases {
-        if !wanted.is_empty() && !wanted.iter().any(|word| name.contains(word.as_str())) {
-            continue;
-        }
-        let start = Instant::now();
-        let passed = catch_unwind(case).is_ok();
-        failed += u32::from(!passed);
-        println!(
-            "test {name} ... {} ({:.1} s)",
-            if passed { "ok" } else { "FAILED" },
-            start.elapsed().as_secs_f64()
-        );
-    }
-    println!("vm-guest: {failed} failed");
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let trial = |(name, case): Case| {
+        Trial::test(name, move || {
+            case();
+            Ok(())
+        })
+    };
+    let arguments = Arguments { test_threads: Some(1), ..Arguments::from_args() };
+    libtest_mimic::run(&arguments, cases.into_iter().map(trial).collect()).exit_code()
 }

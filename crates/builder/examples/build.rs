@@ -1,7 +1,7 @@
 //! Builds images without a daemon. It has as much of the docker client as suites of Dockerfiles need: `build`, `import`, `save`,
 //! `image inspect` and `rmi`. Needs root, and in GANTRY_LAB a folder for everything.
 
-#[path = "../tests/harness/mod.rs"]
+#[path = "../tests/integration/harness/mod.rs"]
 mod harness;
 
 use gantry_builder::Journal;

@@ -3,7 +3,7 @@
 //!
 //! The builds are those of `docker build` benchmarks, without a client.
 
-#[path = "../tests/harness/mod.rs"]
+#[path = "../tests/integration/harness/mod.rs"]
 mod harness;
 
 use gantry_dockerfile::ignore::Patterns;

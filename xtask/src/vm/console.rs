@@ -51,8 +51,15 @@ fn listen(lines: &mpsc::Receiver<String>, deadline: Instant) -> Outcome {
     }
 }
 
+/// Whether every summary line of libtest says that nothing ran. The engine's guests print no such line.
+fn ran_no_test(all: &[String]) -> bool {
+    let mut summaries = all.iter().filter(|line| line.contains("test result:")).peekable();
+    summaries.peek().is_some() && summaries.all(|line| line.contains(" 0 passed"))
+}
+
 fn verdict(all: &[String], tail: &str) -> Outcome {
     match all.iter().find_map(|line| line.strip_prefix(VERDICT)) {
+        Some("0") if ran_no_test(all) => Err("the filter matches no test".to_owned()),
         Some("0") => Ok(()),
         Some(count) => Err(format!("{count} test programs failed in the virtual machine")),
         None => Err(format!("the virtual machine ended without a verdict; its console:\n{tail}")),

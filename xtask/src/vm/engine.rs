@@ -74,7 +74,8 @@ pub fn pack(archive: &mut Archive, guest: &Guest, folder: &Path) -> Outcome {
     libraries.iter().try_for_each(|path| archive.copy(path, Path::new(path)))
 }
 
-fn libraries(program: &Path) -> Result<Vec<String>, String> {
+/// The paths of the shared libraries that a program needs.
+pub fn libraries(program: &Path) -> Result<Vec<String>, String> {
     let output = Command::new("ldd").arg(program).output().map_err(|e| format!("run ldd: {e}"))?;
     let text = String::from_utf8_lossy(&output.stdout);
     Ok(text.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect())

@@ -41,7 +41,7 @@ pub enum Module {
 pub struct Guest {
     /// Its name on the command line.
     pub name: &'static str,
-    /// Names of its test programs in /tests. `runtime-X` is the test X of the runtime's crate.
+    /// Names of its test programs in /tests. `runtime` has the integration tests of the runtime's crate.
     pub programs: &'static [&'static str],
     /// Its root file system.
     pub root: Root,
@@ -57,16 +57,7 @@ pub struct Guest {
 pub const GUESTS: &[Guest] = &[
     Guest {
         name: "runtime",
-        programs: &[
-            "guest",
-            "runtime-devices",
-            "runtime-exec",
-            "runtime-hooks",
-            "runtime-lifecycle",
-            "runtime-monitor",
-            "runtime-mounts",
-            "runtime-namespaces",
-        ],
+        programs: &["guest", "runtime"],
         root: Root::Memory,
         module: Module::AppArmor,
         // Without BFQ, the iocost controller handles the weights of disks.
@@ -152,19 +143,20 @@ impl Guest {
     }
 }
 
-/// Selects the guests that the arguments name. If they name none, selects the guests with a program of such a
-/// name, or else all guests. Also returns the arguments that are not names of guests.
-pub fn choose(args: &[String]) -> (Vec<&'static Guest>, Vec<String>) {
-    let is_guest = |word: &String| GUESTS.iter().any(|guest| guest.name == word);
-    let (named, filters): (Vec<String>, Vec<String>) = args.iter().cloned().partition(is_guest);
-    let has_program = |guest: &&Guest| {
-        filters.iter().any(|word| guest.programs.iter().any(|name| name.contains(word.as_str())))
-    };
-    let chosen: Vec<&Guest> = match named.is_empty() {
-        false => GUESTS.iter().filter(|guest| named.iter().any(|name| name == guest.name)).collect(),
-        true => GUESTS.iter().filter(has_program).collect(),
-    };
-    (if chosen.is_empty() { GUESTS.iter().collect() } else { chosen }, filters)
+/// Selects the guests that the arguments name, or all guests. Also returns the text that selects tests, which is
+/// empty if there is none.
+pub fn choose(args: &[String]) -> Result<(Vec<&'static Guest>, String), String> {
+    let is_guest = |word: &&String| GUESTS.iter().any(|guest| guest.name == *word);
+    let (named, filters): (Vec<&String>, Vec<&String>) = args.iter().partition(is_guest);
+    let chosen =
+        GUESTS.iter().filter(|guest| named.is_empty() || named.iter().any(|name| *name == guest.name));
+    match (named.as_slice(), filters.as_slice()) {
+        (_, []) => Ok((chosen.collect(), String::new())),
+        ([_], [filter]) => Ok((chosen.collect(), (*filter).clone())),
+        _ => {
+            Err(format!("unknown guest {:?}; a text that selects tests needs exactly one guest", filters[0]))
+        }
+    }
 }
 
 #[cfg(test)]
@@ -172,14 +164,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_choose_guests_then_programs_then_cases() {
+    fn arguments_select_guests_and_then_tests() {
         let chosen = |words: &[&str]| {
-            let (guests, filters) = choose(&words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>());
-            (guests.iter().map(|guest| guest.name).collect::<Vec<_>>(), filters)
+            let (guests, filter) = choose(&words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>())?;
+            Ok::<_, String>((guests.iter().map(|guest| guest.name).collect::<Vec<_>>(), filter))
         };
-        assert_eq!(chosen(&[]).0.len(), GUESTS.len());
-        assert_eq!(chosen(&["oci", "linux/resources"]), (vec!["oci"], vec!["linux/resources".to_owned()]));
-        assert_eq!(chosen(&["guest"]), (vec!["runtime"], vec!["guest".to_owned()]));
-        assert_eq!(chosen(&["some_case"]).0.len(), GUESTS.len());
+        assert_eq!(chosen(&[]).unwrap().0.len(), GUESTS.len());
+        assert_eq!(chosen(&["oci", "linux/resources"]), Ok((vec!["oci"], "linux/resources".to_owned())));
+        assert!(chosen(&["ocii"]).unwrap_err().contains("unknown guest"));
     }
 }

@@ -2,7 +2,7 @@
 //! and `vm-guest`.
 
 use super::guests::Guest;
-use crate::{Outcome, build, cargo, run};
+use crate::{Outcome, build, cargo, printed, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -25,11 +25,30 @@ impl Program {
 /// The directory of the test programs in a guest.
 const TESTS: &str = "/tests/";
 
+/// The system tests in a guest, which runs only their area `oci`.
+pub const OCI: &str = "/tests/oci";
+
 /// The names of `vm-guest` in that directory. Each name selects a different list of checks.
 const LISTS: [&str; 4] = ["guest", "selinux", "checkpoint", "systemd"];
 
+/// Modules of the runtime's tests that run only on the host. They need its programs or its cgroup layout.
+pub const HOST_ONLY: &[&str] = &[
+    "attacks::",
+    "cgroups::",
+    "checkpoint::",
+    "interrupted::",
+    "mutations::",
+    "network_devices::",
+    "process::",
+    "rootless::",
+    "seccomp_agent::",
+    "seccomp_differential::",
+    "security::",
+    "systemd::",
+];
+
 /// Tests of the runtime's crate that cannot run in a guest, each with the reason.
-pub const SKIPPED: [(&str, &str); 12] = [
+pub const SKIPPED: [(&str, &str); 13] = [
     ("a_process_can_be_put_into_a_group_below_the_containers", V1),
     ("a_paused_container_takes_a_process_only_when_asked_and_runs_it_later", V1),
     ("a_cgroup_that_was_left_is_made_anew_and_one_in_use_is_refused", V1),
@@ -42,6 +61,7 @@ pub const SKIPPED: [(&str, &str); 12] = [
     ("a_new_user_namespace_goes_with_joined_ones_of_the_host", UNSHARE),
     ("ids_of_a_bind_mount_are_mapped", TMPFS),
     ("idmap_", TMPFS),
+    ("an_id_mapped_overlay_root", TMPFS),
 ];
 
 const V1: &str = "reads files of version 1; vm-guest has its like for version 2";
@@ -76,42 +96,30 @@ pub fn build(folder: &Path, guests: &[&Guest]) -> Result<Vec<Program>, String> {
     for list in LISTS {
         programs.push(strip(&target.join("vm-guest"), &stripped, &format!("{TESTS}{list}"))?);
     }
-    let names: Vec<&str> = guests.iter().flat_map(|guest| guest.programs).copied().collect();
-    let of_runtime: Vec<&str> = names.iter().filter_map(|name| name.strip_prefix("runtime-")).collect();
-    for (name, file) in tests("gantry-runtime", &of_runtime)? {
-        programs.push(strip(&file, &stripped, &format!("{TESTS}runtime-{name}"))?);
+    let is_wanted = |name| guests.iter().any(|guest| guest.programs.contains(&name));
+    if is_wanted("runtime") {
+        let mut command = cargo();
+        command.args(["test", "--package", "gantry-runtime", "--test", "integration"]);
+        build::make_static(&mut command);
+        programs.push(strip(&test_executable(command)?, &stripped, &format!("{TESTS}runtime"))?);
     }
-    let of_system: Vec<&str> = names.iter().copied().filter(|name| *name == "oci").collect();
-    for (name, file) in tests("acceptance", &of_system)? {
-        programs.push(strip(&file, &stripped, &format!("{TESTS}{name}"))?);
+    if is_wanted("oci") {
+        // The host's build, with its libraries. A static one would compile the whole command line again.
+        let mut command = cargo();
+        command.args(["test", "--workspace", "--test", "system"]);
+        programs.push(strip(&test_executable(command)?, &stripped, OCI)?);
     }
     Ok(programs)
 }
 
-/// Names and paths of a package's test programs.
-fn tests(package: &str, chosen: &[&str]) -> Result<Vec<(String, PathBuf)>, String> {
-    if chosen.is_empty() {
-        return Ok(Vec::new());
-    }
-    let mut command = cargo();
-    command.args(["test", "--package", package, "--no-run", "--message-format", "json"]);
-    command.args(chosen.iter().flat_map(|name| ["--test", name]));
-    build::make_static(&mut command);
-    command.stderr(std::process::Stdio::inherit());
-    let output = command.output().map_err(|e| format!("run {command:?}: {e}"))?;
-    if !output.status.success() {
-        return Err(format!("{command:?}: {}", output.status));
-    }
-    let messages = output.stdout.split(|byte| *byte == b'\n');
-    let artifacts = messages.filter_map(|line| serde_json::from_slice::<serde_json::Value>(line).ok());
-    let found = artifacts.filter_map(|message| {
-        let kinds = message["target"]["kind"].as_array()?;
-        let file = message["executable"].as_str()?;
-        let is_test = kinds.iter().any(|kind| kind == "test");
-        is_test
-            .then(|| (message["target"]["name"].as_str().unwrap_or_default().to_owned(), PathBuf::from(file)))
-    });
-    Ok(found.collect())
+/// Builds the one test that a `cargo test` command selects, and returns its path.
+fn test_executable(mut command: Command) -> Result<PathBuf, String> {
+    command.args(["--no-run", "--message-format", "json-render-diagnostics"]);
+    let output = printed(command.stderr(std::process::Stdio::inherit()))?;
+    let messages = output.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+    let mut tests = messages.filter(|message| message["target"]["kind"][0] == "test");
+    let path = tests.find_map(|message| message["executable"].as_str().map(PathBuf::from));
+    path.ok_or(format!("{command:?} built no test"))
 }
 
 fn strip(file: &Path, into: &Path, inside: &str) -> Result<Program, String> {

@@ -45,22 +45,14 @@ prepare() {
 [ $$ = 1 ] && prepare
 skip=""
 while read -r name || [ -n "$name" ]; do [ -n "$name" ] && skip="$skip --skip $name"; done < /skipped
-filters="$(cat /filters)"
-# Filters that match names of programs select those programs. If none matches, the filters select cases.
-chosen=""
+filter="$(cat /filter)"
 for program in /tests/*; do
-    for filter in $filters; do
-        case ${program##*/} in *$filter*) chosen="$chosen $program" ;; esac
-    done
-done
-[ -n "$chosen" ] && filters=""
-for program in ${chosen:-/tests/*}; do
     echo "gantry-vm: ${program##*/}"
     case $program in
-    */runtime-*) $program --test-threads 2 $skip $filters ;;
+    */runtime) $program --test-threads 2 $skip $filter ;;
     # This suite needs ext4, because Linux supports id-mapped mounts of tmpfs only since 6.3.
-    */oci) mkdir -p /disk && mount -t ext4 /dev/vda /disk && TMPDIR=/disk $program $filters ;;
-    *) $program $filters ;;
+    */oci) mkdir -p /disk && mount -t ext4 /dev/vda /disk && TMPDIR=/disk $program --test-threads 1 "oci::gantry::$filter" ;;
+    *) $program $filter ;;
     esac || failed=$((failed + 1))
 done
 echo "gantry-vm: after $(cut -d ' ' -f 1 /proc/uptime) s"

@@ -1,8 +1,6 @@
 //! The programs with moby's tests. They are compiled once, from Debian's source package of Docker, with Debian's Go and its libraries.
 
-use crate::packages::kept;
-use acceptance::newest;
-use acceptance::packages::printed;
+use acceptance::{fixtures, forky, wait};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -14,10 +12,10 @@ const DOCKER: &str = "src/github.com/docker/docker";
 
 /// moby's folder `integration`. Each of these packages has its tests in the program `tests`.
 pub fn compiled(packages: &[&str]) -> PathBuf {
-    let folder = kept("moby", &format!("{packages:?} {GO}"), |folder| {
+    let folder = fixtures::cached("moby", &format!("{packages:?} {GO}"), |folder| {
         let libraries: Vec<&str> = GO.lines().collect();
-        let tree = newest::programs("go", &libraries, &format!("{GO_ROOT}/bin/go"));
-        let tree = tree.unwrap_or_else(|why| panic!("get Go: {why}"));
+        let tree = forky::unpacked("go", &libraries);
+        std::fs::create_dir(folder).unwrap_or_else(|e| panic!("create {}: {e}", folder.display()));
         unpack(folder);
         for package in packages {
             compile(&tree, folder, package);
@@ -28,12 +26,12 @@ pub fn compiled(packages: &[&str]) -> PathBuf {
 }
 
 fn unpack(folder: &Path) {
-    newest::source("docker.io", folder).unwrap_or_else(|why| panic!("get Docker's sources: {why}"));
+    forky::source("docker.io", folder);
     let series = std::fs::read_to_string(folder.join("debian/patches/series")).expect("Debian's patches");
     // These fit the engine to Debian's libraries. Those against failures to build (FTBFS) are for other processors.
     for patch in series.lines().filter(|name| name.starts_with("engine-") && !name.contains("ftbfs")) {
         let patch = format!("--input=debian/patches/{patch}");
-        printed(Command::new("patch").args(["--strip=1", &patch]).current_dir(folder));
+        wait::stdout(Command::new("patch").args(["--strip=1", &patch]).current_dir(folder));
     }
     let place = folder.join(DOCKER);
     std::fs::create_dir_all(&place)

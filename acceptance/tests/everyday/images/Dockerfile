@@ -1,6 +1,5 @@
 # Stand-ins for official images, with Debian's programs. They take the same variables, and keep data in the same places.
 FROM servers AS base
-LABEL acceptance.kept=1
 
 FROM base AS python
 WORKDIR /app

@@ -4,9 +4,9 @@ use std::fs;
 
 use serde_json::json;
 
-use crate::bundle::{Bundle, await_value};
-use crate::lab::{Lab, Layout};
-use crate::verdict::{Property, property};
+use crate::oci::bundle::{Bundle, await_value};
+use crate::oci::lab::{Lab, Layout};
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -98,7 +98,7 @@ fn kill_all(lab: &Lab) {
     let pid: i32 = fs::read_to_string(file).unwrap().trim().parse().unwrap();
     let pidfd = gantry_linux::process::pidfd(pid).unwrap();
     bundle.runtime(&["kill", "--all", &bundle.id, "KILL"]).ok();
-    crate::receiver::await_readable(&pidfd, "the end of the other process");
+    crate::oci::receiver::await_readable(&pidfd, "the end of the other process");
     bundle.await_status("stopped");
 }
 
@@ -116,7 +116,7 @@ fn kill_host_pid(lab: &Lab) {
     let pidfd = gantry_linux::process::pidfd(pid).unwrap();
     bundle.end();
     bundle.runtime(&["delete", "--force", &bundle.id]).ok();
-    crate::receiver::await_readable(&pidfd, "the end of the other process");
+    crate::oci::receiver::await_readable(&pidfd, "the end of the other process");
 }
 
 fn delete_force(lab: &Lab) {

@@ -4,10 +4,10 @@ use std::fs;
 
 use serde_json::json;
 
-use crate::bundle::{Bundle, says_missing};
-use crate::lab::Lab;
-use crate::receiver::Receiver;
-use crate::verdict::{Property, property};
+use crate::oci::bundle::{Bundle, says_missing};
+use crate::oci::lab::Lab;
+use crate::oci::receiver::Receiver;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -145,7 +145,7 @@ fn process_file(lab: &Lab) {
     });
     fs::write(&file, process.to_string()).unwrap();
     let ended = bundle.runtime(&["exec", "--process", &file.to_string_lossy(), &bundle.id]);
-    let look = crate::bundle::parse(&ended.ok())["look"].clone();
+    let look = crate::oci::bundle::parse(&ended.ok())["look"].clone();
     assert_eq!((&look["uid"], &look["gid"], &look["cwd"]), (&json!(55), &json!(66), &json!("/tmp")));
     assert!(look["env"].as_array().unwrap().contains(&"ONLY=1".into()));
     assert!(!look["env"].to_string().contains("PATH=/bin"), "{}", look["env"]);
@@ -169,12 +169,12 @@ fn tty(lab: &Lab) {
     let master = fs::File::from(receiver.receive().descriptors.pop().expect("the master of the terminal"));
     let mut text = String::new();
     while !text.contains('\n') {
-        crate::receiver::await_readable(&master, "a line from the terminal");
+        crate::oci::receiver::await_readable(&master, "a line from the terminal");
         let mut piece = [0; 4096];
         let count = std::io::Read::read(&mut &master, &mut piece).unwrap();
         text.push_str(&String::from_utf8_lossy(&piece[..count]));
     }
-    let look = crate::bundle::parse(&text)["look"].clone();
+    let look = crate::oci::bundle::parse(&text)["look"].clone();
     assert!(look["terminal"]["name"].as_str().unwrap().starts_with("/dev/pts/"), "{}", look["terminal"]);
     assert_eq!(look["sessionLeader"], true);
 }
@@ -189,7 +189,7 @@ fn preserve_fds(lab: &Lab) {
     );
     let mut command = std::process::Command::new("/bin/sh");
     command.args(["-c", &script]).stdin(std::process::Stdio::null());
-    let look = crate::bundle::parse(&bundle.finish(&mut command).ok())["look"].clone();
+    let look = crate::oci::bundle::parse(&bundle.finish(&mut command).ok())["look"].clone();
     let numbers: Vec<&String> = look["fds"].as_object().unwrap().keys().collect();
     assert_eq!(numbers, ["0", "1", "2", "3"]);
 }

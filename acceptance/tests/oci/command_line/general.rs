@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::Output;
 
-use crate::bundle::says_missing;
-use crate::lab::Lab;
-use crate::verdict::{Property, property};
+use crate::oci::bundle::says_missing;
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::lab::Lab;
-use crate::verdict::{Property, property};
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -75,7 +75,7 @@ fn bundle_option(lab: &Lab) {
     let path = bundle.path().to_string_lossy().into_owned();
     let mut command = bundle.command(&["run", "--bundle", &path, &bundle.id]);
     let printed = bundle.finish(command.current_dir("/")).ok();
-    assert_eq!(crate::bundle::parse(&printed)["look"]["pid"], 1);
+    assert_eq!(crate::oci::bundle::parse(&printed)["look"]["pid"], 1);
 }
 
 fn forwards(lab: &Lab) {
@@ -84,12 +84,12 @@ fn forwards(lab: &Lab) {
     let mut command = bundle.command(&["run", &bundle.id]);
     let file = fs::File::create(bundle.beside("out")).unwrap();
     let mut child = command.stdout(file).spawn().unwrap();
-    crate::bundle::await_value("the probe to be ready", || {
+    crate::oci::bundle::await_value("the probe to be ready", || {
         fs::read_to_string(bundle.beside("out")).ok().filter(|text| text.contains("try"))
     });
     let pidfd = gantry_linux::process::pidfd(child.id().cast_signed()).unwrap();
     gantry_linux::process::signal(std::os::fd::AsFd::as_fd(&pidfd), 15).unwrap();
-    crate::receiver::await_readable(&pidfd, "the end of run");
+    crate::oci::receiver::await_readable(&pidfd, "the end of run");
     assert_eq!(acceptance::wait::finish(&mut child).unwrap().status.code(), Some(143));
 }
 
@@ -103,7 +103,7 @@ fn pid_file(lab: &Lab) {
 fn no_pivot(lab: &Lab) {
     let mut bundle = lab.bundle();
     bundle.probe(&["look", "--", "list", "/", "/.."]).save();
-    let seen = crate::bundle::parse(&bundle.runtime(&["run", "--no-pivot", &bundle.id]).ok());
+    let seen = crate::oci::bundle::parse(&bundle.runtime(&["run", "--no-pivot", &bundle.id]).ok());
     assert_eq!(seen["look"]["pid"], 1);
     assert_eq!(seen["list"]["/"], seen["list"]["/.."]);
     assert!(seen["list"]["/"].as_array().unwrap().contains(&"probe".into()));
@@ -124,7 +124,7 @@ fn keyring(lab: &Lab) {
 fn no_keyring(lab: &Lab) {
     let mut bundle = lab.bundle();
     bundle.probe(&["look"]).save();
-    let seen = crate::bundle::parse(&bundle.runtime(&["run", "--no-new-keyring", &bundle.id]).ok());
+    let seen = crate::oci::bundle::parse(&bundle.runtime(&["run", "--no-new-keyring", &bundle.id]).ok());
     let rings = session_keyrings(&seen["look"]["keys"]);
     assert!(!rings.iter().any(|ring| ring.contains(&bundle.id)), "{rings:?}");
 }

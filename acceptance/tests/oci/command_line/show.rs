@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use crate::bundle::Bundle;
-use crate::lab::Lab;
-use crate::verdict::{Property, property};
+use crate::oci::bundle::Bundle;
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[

@@ -7,9 +7,9 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 
 use super::mounts::at;
-use crate::bundle::{Bundle, parse};
-use crate::lab::Lab;
-use crate::verdict::{Property, property};
+use crate::oci::bundle::{Bundle, parse};
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[

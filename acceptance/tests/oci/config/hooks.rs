@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use crate::bundle::{Bundle, await_value};
-use crate::lab::Lab;
-use crate::verdict::{Property, property};
+use crate::oci::bundle::{Bundle, await_value};
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -213,7 +213,7 @@ fn of_runtime(lab: &Lab) {
     host_hook(&mut bundle, "prestart", "prestart");
     host_hook(&mut bundle, "createRuntime", "createRuntime");
     bundle.create().ok();
-    let own = namespaces_of("self");
+    let own = namespaces_of("thread-self");
     for line in bundle.recorded(&PathBuf::from(bundle.record())) {
         assert_in(&line, &own, &["ipc", "mnt", "net", "pid", "uts"]);
     }
@@ -315,7 +315,7 @@ fn poststop(lab: &Lab) {
     assert_eq!(ran(&bundle), Vec::<String>::new(), "it ran before delete");
     bundle.runtime(&["delete", &bundle.id]).ok();
     let line = &bundle.recorded(&PathBuf::from(bundle.record()))[0];
-    assert_in(line, &namespaces_of("self"), &["ipc", "mnt", "net", "pid", "uts"]);
+    assert_in(line, &namespaces_of("thread-self"), &["ipc", "mnt", "net", "pid", "uts"]);
 }
 
 fn poststop_fails(lab: &Lab) {

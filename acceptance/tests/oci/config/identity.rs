@@ -1,9 +1,10 @@
 //! `process.user`, capabilities, and the other settings that determine privileges.
 
+use acceptance::suite::require;
 use serde_json::{Value, json};
 
-use crate::lab::{Lab, skip};
-use crate::verdict::{Property, property};
+use crate::oci::lab::{Lab, no_selinux};
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -50,12 +51,16 @@ pub const PROPERTIES: &[Property] = &[
         "config/process/apparmorProfile",
         "a profile without AppArmor is refused or ignored, never half applied",
         apparmor,
-    ),
+    )
+    .requires(|| {
+        require(!std::path::Path::new("/sys/kernel/security/apparmor").exists(), "this kernel has AppArmor")
+    }),
     property(
         "config/process/selinuxLabel",
         "a label without SELinux does not keep the container from running",
         selinux,
-    ),
+    )
+    .requires(no_selinux),
 ];
 
 fn ids(lab: &Lab) {
@@ -151,7 +156,10 @@ fn unknown(lab: &Lab) {
     bundle.probe(&["look"]);
     let ended = bundle.run();
     if ended.code == Some(0) {
-        assert_eq!(crate::bundle::parse(&ended.out)["look"]["capabilities"]["bounding"], json!(["CAP_KILL"]));
+        assert_eq!(
+            crate::oci::bundle::parse(&ended.out)["look"]["capabilities"]["bounding"],
+            json!(["CAP_KILL"])
+        );
     } else {
         assert!(ended.refused().contains("CAP_LUCK"));
     }
@@ -179,24 +187,18 @@ fn new_privileges(lab: &Lab) {
 }
 
 fn apparmor(lab: &Lab) {
-    if std::path::Path::new("/sys/kernel/security/apparmor").exists() {
-        skip("this kernel has AppArmor, and no profile is loaded for the test");
-    }
     let mut bundle = lab.bundle();
     bundle.config["process"]["apparmorProfile"] = "gty-none".into();
     bundle.probe(&["look"]);
     let ended = bundle.run();
     if ended.code == Some(0) {
-        assert!(!crate::bundle::parse(&ended.out)["look"]["label"].to_string().contains("gty-none"));
+        assert!(!crate::oci::bundle::parse(&ended.out)["look"]["label"].to_string().contains("gty-none"));
     } else {
         assert!(ended.refused().to_lowercase().contains("apparmor"));
     }
 }
 
 fn selinux(lab: &Lab) {
-    if std::path::Path::new("/sys/fs/selinux/enforce").exists() {
-        skip("this kernel has SELinux, and no policy is loaded for the test");
-    }
     let mut bundle = lab.bundle();
     bundle.config["process"]["selinuxLabel"] = "system_u:system_r:container_t:s0".into();
     bundle.probe(&["look"]);

@@ -5,9 +5,9 @@ use std::os::unix::fs::symlink;
 
 use serde_json::{Value, json};
 
-use crate::bundle::Bundle;
-use crate::lab::Lab;
-use crate::verdict::{Property, property};
+use crate::oci::bundle::Bundle;
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -188,7 +188,7 @@ fn destination_link(lab: &Lab) {
     // The runtime may resolve the link within the root file system or refuse the mount. It must not touch the
     // directory outside.
     if ended.code == Some(0) {
-        assert_eq!(crate::bundle::parse(&ended.out)["list"]["/link/mnt"], json!(["below", "file"]));
+        assert_eq!(crate::oci::bundle::parse(&ended.out)["list"]["/link/mnt"], json!(["below", "file"]));
     } else {
         ended.refused();
     }
@@ -201,7 +201,7 @@ fn destination_dots(lab: &Lab) {
     bundle.mount("/../../../../gty-dots", "bind", &source, &["bind"]);
     let ended = bundle.probe(&["list", "/gty-dots"]).run();
     if ended.code == Some(0) {
-        assert_eq!(crate::bundle::parse(&ended.out)["list"]["/gty-dots"], json!(["below", "file"]));
+        assert_eq!(crate::oci::bundle::parse(&ended.out)["list"]["/gty-dots"], json!(["below", "file"]));
     } else {
         ended.refused();
     }
@@ -381,7 +381,7 @@ fn slave(lab: &Lab) {
     let mut command = std::process::Command::new("/usr/bin/unshare");
     command.args(["--mount", "--propagation", "shared"]).arg(&lab.program).args(["--root"]);
     command.arg(bundle.beside("state")).args(["run", &bundle.id]).current_dir(bundle.path());
-    let seen = crate::bundle::parse(&bundle.finish(command.stdin(std::process::Stdio::null())).ok());
+    let seen = crate::oci::bundle::parse(&bundle.finish(command.stdin(std::process::Stdio::null())).ok());
     let of_mount = at(&seen["look"], "/mnt")["propagation"].to_string();
     assert!(of_mount.contains("master:") && !of_mount.contains("shared:"), "{of_mount}");
 }

@@ -1,10 +1,11 @@
 //! `process`: command line, environment, working directory, limits, scheduling.
 
+use acceptance::suite::require;
 use serde_json::{Value, json};
 
-use crate::bundle::Bundle;
-use crate::lab::{Lab, skip};
-use crate::verdict::{Property, property};
+use crate::oci::bundle::Bundle;
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -51,12 +52,20 @@ pub const PROPERTIES: &[Property] = &[
         "policy and nice value of `scheduler` are set",
         scheduler_batch,
     ),
-    property("config/process/scheduler/fifo", "the static priority of SCHED_FIFO is set", scheduler_fifo),
+    property("config/process/scheduler/fifo", "the static priority of SCHED_FIFO is set", scheduler_fifo)
+        .requires(|| {
+            require(
+                !std::path::Path::new("/sys/fs/cgroup/cpu/cpu.rt_runtime_us").exists(),
+                "new cgroups of this kernel have no real-time budget",
+            )
+        }),
     property("config/process/scheduler/unknown", "an unknown policy is refused", scheduler_unknown),
     property("config/process/ioPriority", "class and priority of `ioPriority` are set", io_priority),
     property("config/process/ioPriority/unknown", "an unknown class is refused", io_priority_unknown),
-    property("config/process/affinity", "a process may use all CPUs, whatever its runtime may use", affinity),
-    property("config/process/execCPUAffinity", "`final` is the affinity of an exec'd process", exec_affinity),
+    property("config/process/affinity", "a process may use all CPUs, whatever its runtime may use", affinity)
+        .requires(two_cpus),
+    property("config/process/execCPUAffinity", "`final` is the affinity of an exec'd process", exec_affinity)
+        .requires(two_cpus),
 ];
 
 fn process(bundle: &mut Bundle) -> &mut Value {
@@ -116,7 +125,7 @@ fn env_nothing_else(lab: &Lab) {
     let mut command = bundle.command(&["run", &bundle.id]);
     command.env("GTY_SECRET", "leaked");
     let printed = bundle.finish(&mut command).ok();
-    let env = crate::bundle::parse(&printed)["look"]["env"].to_string();
+    let env = crate::oci::bundle::parse(&printed)["look"]["env"].to_string();
     assert!(!env.contains("GTY_SECRET") && !env.contains("_LIBCONTAINER"), "{env}");
 }
 
@@ -222,11 +231,6 @@ fn scheduler_batch(lab: &Lab) {
 }
 
 fn scheduler_fifo(lab: &Lab) {
-    if std::path::Path::new("/sys/fs/cgroup/cpu/cpu.rt_runtime_us").exists() {
-        skip(
-            "a new cgroup of this kernel has no time for real-time processes (sched-rt-group of the kernel's documentation)",
-        );
-    }
     let mut bundle = lab.bundle();
     process(&mut bundle)["scheduler"] = json!({ "policy": "SCHED_FIFO", "priority": 4 });
     let seen = bundle.look();
@@ -252,11 +256,14 @@ fn io_priority_unknown(lab: &Lab) {
     bundle.run().refused();
 }
 
+fn two_cpus() -> Result<(), &'static str> {
+    require(
+        std::thread::available_parallelism().is_ok_and(|count| count.get() > 1),
+        "this machine has one CPU",
+    )
+}
+
 fn exec_affinity(lab: &Lab) {
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    if processors < 2 {
-        skip("this machine has one processor");
-    }
     let mut bundle = lab.bundle();
     process(&mut bundle)["execCPUAffinity"] = json!({ "initial": "0-1", "final": "1" });
     bundle.waiting(&[]);
@@ -264,15 +271,11 @@ fn exec_affinity(lab: &Lab) {
 }
 
 fn affinity(lab: &Lab) {
-    let all = std::thread::available_parallelism().unwrap().get();
-    if all == 1 {
-        crate::lab::skip("this machine has one CPU");
-    }
     let mut bundle = lab.bundle();
     bundle.probe(&["look"]).save();
     let mut command = std::process::Command::new("/usr/bin/taskset");
     command.args(["-c", "0"]).arg(&lab.program).args(["--root"]).arg(bundle.beside("state"));
     command.args(["run", &bundle.id]).current_dir(bundle.path()).stdin(std::process::Stdio::null());
-    let seen = crate::bundle::parse(&bundle.finish(&mut command).ok());
+    let seen = crate::oci::bundle::parse(&bundle.finish(&mut command).ok());
     assert_ne!(seen["look"]["cpus"], "0");
 }

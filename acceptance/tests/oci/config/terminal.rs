@@ -6,10 +6,10 @@ use std::os::fd::OwnedFd;
 
 use serde_json::json;
 
-use crate::bundle::{self, Bundle};
-use crate::lab::Lab;
-use crate::receiver::Receiver;
-use crate::verdict::{Property, property};
+use crate::oci::bundle::{self, Bundle};
+use crate::oci::lab::Lab;
+use crate::oci::receiver::Receiver;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -69,7 +69,7 @@ fn first_line(master: OwnedFd) -> String {
     let mut text = Vec::new();
     let mut piece = [0; 4096];
     while !text.contains(&b'\n') {
-        crate::receiver::await_readable(&master, "a line from the terminal");
+        crate::oci::receiver::await_readable(&master, "a line from the terminal");
         let count = master.read(&mut piece).expect("read the terminal");
         text.extend_from_slice(&piece[..count]);
     }

@@ -1,13 +1,14 @@
 //! `linux.cgroupsPath` and `linux.resources`: the values in the kernel after `create`.
 
+use acceptance::suite::require;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::bundle::Bundle;
-use crate::config::mount_at;
-use crate::lab::{self, Lab, Layout, skip};
-use crate::verdict::{Property, property};
+use crate::oci::bundle::Bundle;
+use crate::oci::config::mount_at;
+use crate::oci::lab::{self, Lab, Layout};
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -28,14 +29,24 @@ pub const PROPERTIES: &[Property] = &[
     property("linux/cgroups/mount/ro", "a read-only one cannot be written", mounted_ro),
     property("linux/resources/memory/limit", "the memory limit is set", memory_limit),
     property("linux/resources/memory/enforced", "a program above it is killed", memory_enforced),
-    property("linux/resources/memory/reservation", "the soft limit is set", memory_reservation),
-    property("linux/resources/memory/swap", "the limit of memory and swap is set", memory_swap),
-    property("linux/resources/memory/swappiness", "swappiness is set (v1)", swappiness),
-    property("linux/resources/memory/disableOOMKiller", "the killer is switched off (v1)", oom_killer),
+    property("linux/resources/memory/reservation", "the soft limit is set", memory_reservation)
+        .requires(|| require(is_v2() || keeps_soft_limits(), "this kernel ignores soft limits")),
+    property("linux/resources/memory/swap", "the limit of memory and swap is set", memory_swap).requires(
+        || {
+            require(
+                is_v2() || has_file("memory", "memory.memsw.limit_in_bytes"),
+                "this kernel has no swap accounting",
+            )
+        },
+    ),
+    property("linux/resources/memory/swappiness", "swappiness is set (v1)", swappiness).requires(only_v1),
+    property("linux/resources/memory/disableOOMKiller", "the killer is switched off (v1)", oom_killer)
+        .requires(only_v1),
     property("linux/resources/memory/unlimited", "-1 is no limit", memory_unlimited),
     property("linux/resources/cpu/shares", "shares, or the weight that corresponds, are set", cpu_shares),
     property("linux/resources/cpu/quota", "quota and period are set", cpu_quota),
-    property("linux/resources/cpu/burst", "burst is set", cpu_burst),
+    property("linux/resources/cpu/burst", "burst is set", cpu_burst)
+        .requires(|| require(is_v2() || has_file("cpu", "cpu.cfs_burst_us"), "this kernel has no CPU burst")),
     property("linux/resources/cpu/idle", "idle is set", cpu_idle),
     property("linux/resources/cpu/cpus", "the processors are restricted", cpus),
     property(
@@ -45,17 +56,38 @@ pub const PROPERTIES: &[Property] = &[
     ),
     property("linux/resources/pids/limit", "the limit of processes is set", pids_limit),
     property("linux/resources/pids/enforced", "more threads than the limit cannot be", pids_enforced),
-    property("linux/resources/blockIO/weight", "the weight is set", block_weight),
-    property("linux/resources/blockIO/throttle", "rates of a device are set", block_throttle),
-    property("linux/resources/network", "class and priorities are set (v1)", network),
-    property("linux/resources/hugepageLimits", "limits of huge pages are set", huge_pages),
-    property("linux/resources/unified", "files of v2 are set by name", unified),
-    property("linux/resources/unified/on_v1", "`unified` on a machine of v1 is refused", unified_on_v1),
+    property("linux/resources/blockIO/weight", "the weight is set", block_weight).requires(|| {
+        let has = has_file("blkio", "blkio.weight") || has_file("blkio", "blkio.bfq.weight");
+        require(is_v2() || has, "this kernel has no I/O scheduler with weights")
+    }),
+    property("linux/resources/blockIO/throttle", "rates of a device are set", block_throttle).requires(
+        || {
+            require(some_disk().is_some(), "this machine has no block device")?;
+            require(
+                is_v2() || has_file("blkio", "blkio.throttle.read_bps_device"),
+                "this kernel cannot throttle block devices",
+            )
+        },
+    ),
+    property("linux/resources/network", "class and priorities are set (v1)", network)
+        .requires(|| only_v1().and(require(has_file("net_cls", ""), "net_cls is not mounted"))),
+    property("linux/resources/hugepageLimits", "limits of huge pages are set", huge_pages).requires(|| {
+        let unified = fs::read_to_string(unified_folder().join("cgroup.controllers")).unwrap_or_default();
+        require(
+            has_file("hugetlb", "") || unified.contains("hugetlb"),
+            "this machine has no hugetlb controller",
+        )
+    }),
+    property("linux/resources/unified", "files of v2 are set by name", unified)
+        .requires(|| require(is_v2(), "needs cgroup v2")),
+    property("linux/resources/unified/on_v1", "`unified` on a machine of v1 is refused", unified_on_v1)
+        .requires(only_v1),
     property(
         "linux/resources/absent_controller",
         "a limit without its controller is refused",
         absent_controller,
-    ),
+    )
+    .requires(|| only_v1().and(require(!has_file("net_cls", ""), "net_cls is mounted"))),
     property("linux/resources/null", "empty resources are no limits", empty),
 ];
 
@@ -90,10 +122,12 @@ fn has_file(controller: &str, file: &str) -> bool {
     Path::new("/sys/fs/cgroup").join(controller).join(file).exists()
 }
 
-fn only_v1(lab: &Lab) {
-    if lab.layout == Layout::V2 {
-        skip("v2 has no such file");
-    }
+fn is_v2() -> bool {
+    Layout::detect() == Layout::V2
+}
+
+fn only_v1() -> Result<(), &'static str> {
+    require(!is_v2(), "needs cgroup v1")
 }
 
 fn absolute(lab: &Lab) {
@@ -208,18 +242,16 @@ fn memory_enforced(lab: &Lab) {
 fn keeps_soft_limits() -> bool {
     let folder = Path::new("/sys/fs/cgroup/memory").join(format!("gantry-soft-{}", std::process::id()));
     let limit = folder.join("memory.soft_limit_in_bytes");
-    let kept = fs::create_dir(&folder)
-        .and_then(|()| fs::write(&limit, "33554432"))
-        .and_then(|()| fs::read_to_string(&limit));
+    if fs::create_dir(&folder).is_err() {
+        return false;
+    }
+    let kept = fs::write(&limit, "33554432").and_then(|()| fs::read_to_string(&limit));
     let removed = fs::remove_dir(&folder);
     assert!(removed.is_ok(), "remove {}: {removed:?}", folder.display());
     kept.is_ok_and(|kept| kept.trim() == "33554432")
 }
 
 fn memory_reservation(lab: &Lab) {
-    if lab.layout == Layout::V1 && !keeps_soft_limits() {
-        skip("this kernel forgets soft limits");
-    }
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "memory": { "limit": 64 * MIB, "reservation": 32 * MIB } });
     bundle.create().ok();
@@ -232,9 +264,6 @@ fn memory_reservation(lab: &Lab) {
 }
 
 fn memory_swap(lab: &Lab) {
-    if lab.layout == Layout::V1 && !has_file("memory", "memory.memsw.limit_in_bytes") {
-        skip("this kernel does not count swap");
-    }
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "memory": { "limit": 64 * MIB, "swap": 96 * MIB } });
     bundle.create().ok();
@@ -247,7 +276,6 @@ fn memory_swap(lab: &Lab) {
 }
 
 fn swappiness(lab: &Lab) {
-    only_v1(lab);
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "memory": { "swappiness": 17 } });
     bundle.create().ok();
@@ -255,7 +283,6 @@ fn swappiness(lab: &Lab) {
 }
 
 fn oom_killer(lab: &Lab) {
-    only_v1(lab);
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "memory": { "disableOOMKiller": true } });
     bundle.create().ok();
@@ -296,9 +323,6 @@ fn cpu_quota(lab: &Lab) {
 }
 
 fn cpu_burst(lab: &Lab) {
-    if lab.layout == Layout::V1 && !has_file("cpu", "cpu.cfs_burst_us") {
-        skip("this kernel has no burst");
-    }
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "cpu": { "quota": 40_000, "period": 80_000, "burst": 20_000 } });
     bundle.create().ok();
@@ -343,10 +367,6 @@ fn pids_enforced(lab: &Lab) {
 }
 
 fn block_weight(lab: &Lab) {
-    let has = ["blkio.weight", "blkio.bfq.weight"].iter().any(|file| has_file("blkio", file));
-    if lab.layout == Layout::V1 && !has {
-        skip("this kernel has no scheduler with weights");
-    }
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "blockIO": { "weight": 300 } });
     bundle.create().ok();
@@ -365,10 +385,7 @@ fn some_disk() -> Option<(u64, u64)> {
 }
 
 fn block_throttle(lab: &Lab) {
-    let Some((major, minor)) = some_disk() else { skip("this machine has no block device") };
-    if lab.layout == Layout::V1 && !has_file("blkio", "blkio.throttle.read_bps_device") {
-        skip("this kernel does not limit block devices");
-    }
+    let (major, minor) = some_disk().expect("a block device");
     let rate = |rate: u64| json!([{ "major": major, "minor": minor, "rate": rate }]);
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "blockIO": {
@@ -393,10 +410,6 @@ fn block_throttle(lab: &Lab) {
 }
 
 fn network(lab: &Lab) {
-    only_v1(lab);
-    if !Path::new("/sys/fs/cgroup/net_cls").exists() {
-        skip("this machine does not mount net_cls and net_prio");
-    }
     let mut bundle = lab.bundle();
     *resources(&mut bundle) =
         json!({ "network": { "classID": 1_048_577, "priorities": [{ "name": "lo", "priority": 5 }] } });
@@ -406,31 +419,24 @@ fn network(lab: &Lab) {
 }
 
 /// The root of the unified hierarchy, either in a hybrid layout or on its own.
-fn unified_folder(lab: &Lab) -> &'static Path {
-    Path::new(if lab.layout == Layout::V1 { "/sys/fs/cgroup/unified" } else { "/sys/fs/cgroup" })
+fn unified_folder() -> &'static Path {
+    Path::new(if is_v2() { "/sys/fs/cgroup" } else { "/sys/fs/cgroup/unified" })
 }
 
 fn huge_pages(lab: &Lab) {
-    let in_unified = fs::read_to_string(unified_folder(lab).join("cgroup.controllers")).unwrap_or_default();
     let on_v1 = Path::new("/sys/fs/cgroup/hugetlb").exists();
-    if !on_v1 && !in_unified.contains("hugetlb") {
-        skip("this machine has no controller of huge pages");
-    }
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "hugepageLimits": [{ "pageSize": "2MB", "limit": 4_194_304 }] });
     bundle.create().ok();
     let path = bundle.config["linux"]["cgroupsPath"].as_str().unwrap().trim_start_matches('/');
     let file = match on_v1 {
         true => folder(lab, &bundle, "hugetlb").join("hugetlb.2MB.limit_in_bytes"),
-        false => unified_folder(lab).join(path).join("hugetlb.2MB.max"),
+        false => unified_folder().join(path).join("hugetlb.2MB.max"),
     };
     assert_eq!(fs::read_to_string(file).unwrap().trim(), "4194304");
 }
 
 fn unified(lab: &Lab) {
-    if lab.layout == Layout::V1 {
-        skip("this machine has cgroups of v1");
-    }
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "unified": { "memory.high": "50331648", "pids.max": "66" } });
     bundle.create().ok();
@@ -439,16 +445,12 @@ fn unified(lab: &Lab) {
 }
 
 fn unified_on_v1(lab: &Lab) {
-    only_v1(lab);
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "unified": { "memory.high": "50331648" } });
     bundle.create().refused();
 }
 
 fn absent_controller(lab: &Lab) {
-    if lab.layout == Layout::V2 || Path::new("/sys/fs/cgroup/net_cls").exists() {
-        skip("this machine has the controller net_cls, or it is of no use (v2)");
-    }
     let mut bundle = lab.bundle();
     *resources(&mut bundle) = json!({ "network": { "classID": 1_048_577 } });
     bundle.create().refused();

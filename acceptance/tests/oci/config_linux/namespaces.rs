@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::bundle::{Bundle, parse};
-use crate::lab::Lab;
-use crate::verdict::{Property, property};
+use crate::oci::bundle::{Bundle, parse};
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -60,7 +60,8 @@ pub const PROPERTIES: &[Property] = &[
 ];
 
 fn of_host(kind: &str) -> Value {
-    let text = std::fs::read_link(format!("/proc/self/ns/{kind}")).unwrap().to_string_lossy().into_owned();
+    let text =
+        std::fs::read_link(format!("/proc/thread-self/ns/{kind}")).unwrap().to_string_lossy().into_owned();
     text.rsplit_once('[').unwrap().1.trim_end_matches(']').parse::<u64>().unwrap().into()
 }
 

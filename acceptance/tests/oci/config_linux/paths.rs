@@ -3,9 +3,9 @@
 use serde_json::json;
 use std::fs;
 
-use crate::config::mount_at;
-use crate::lab::Lab;
-use crate::verdict::{Property, property};
+use crate::oci::config::mount_at;
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -115,7 +115,7 @@ fn propagation(lab: &Lab, word: &str) -> String {
     let mut command = std::process::Command::new("/usr/bin/unshare");
     command.args(["--mount", "--propagation", "shared"]).arg(&lab.program).arg("--root");
     command.arg(bundle.beside("state")).args(["run", &bundle.id]).current_dir(bundle.path());
-    let seen = crate::bundle::parse(&bundle.finish(command.stdin(std::process::Stdio::null())).ok());
+    let seen = crate::oci::bundle::parse(&bundle.finish(command.stdin(std::process::Stdio::null())).ok());
     mount_at(&seen["look"], "/")["propagation"].to_string()
 }
 

@@ -1,9 +1,10 @@
 //! `sysctl`, `personality`, `intelRdt`, `mountLabel`, `memoryPolicy`, `netDevices`.
 
+use acceptance::suite::require;
 use serde_json::json;
 
-use crate::lab::{Lab, skip};
-use crate::verdict::{Property, property};
+use crate::oci::lab::{Lab, no_selinux};
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -19,12 +20,20 @@ pub const PROPERTIES: &[Property] = &[
     property("linux/sysctl/unknown", "a parameter that does not exist is refused", unknown),
     property("linux/personality", "`domain` LINUX32 is set", personality),
     property("linux/personality/unknown", "an unknown domain is refused", unknown_personality),
-    property("linux/intelRdt", "`intelRdt` on a machine without resctrl is refused", intel_rdt),
+    property("linux/intelRdt", "`intelRdt` on a machine without resctrl is refused", intel_rdt).requires(
+        || {
+            require(
+                !std::fs::read_to_string("/proc/mounts").unwrap().contains(" resctrl "),
+                "this machine has resctrl",
+            )
+        },
+    ),
     property(
         "linux/mountLabel",
         "`mountLabel` on a machine without SELinux is refused or has no effect",
         mount_label,
-    ),
+    )
+    .requires(no_selinux),
     property("linux/memoryPolicy/unknown", "an unknown memory policy is refused", unknown_memory_policy),
     property("linux/netDevices/missing", "a network device that does not exist is refused", missing_device),
     property(
@@ -94,18 +103,12 @@ fn unknown_personality(lab: &Lab) {
 }
 
 fn intel_rdt(lab: &Lab) {
-    if std::fs::read_to_string("/proc/mounts").unwrap().contains(" resctrl ") {
-        skip("this machine has resctrl");
-    }
     let mut bundle = lab.bundle();
     bundle.config["linux"]["intelRdt"] = json!({ "closID": "gty", "l3CacheSchema": "L3:0=f" });
     bundle.create().refused();
 }
 
 fn mount_label(lab: &Lab) {
-    if std::path::Path::new("/sys/fs/selinux/enforce").exists() {
-        skip("this kernel has SELinux, and no policy is loaded for the test");
-    }
     let mut bundle = lab.bundle();
     bundle.config["linux"]["mountLabel"] = "system_u:object_r:container_file_t:s0".into();
     bundle.probe(&["look"]);

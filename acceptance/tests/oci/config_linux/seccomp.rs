@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::bundle::await_value;
-use crate::lab::Lab;
-use crate::receiver::Receiver;
-use crate::verdict::{Property, property};
+use crate::oci::bundle::await_value;
+use crate::oci::lab::Lab;
+use crate::oci::receiver::Receiver;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[

@@ -3,8 +3,8 @@
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 
-use crate::lab::Lab;
-use crate::verdict::{Property, property};
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -82,7 +82,7 @@ fn alone(lab: &Lab) {
     bundle.config["linux"]["gidMappings"] = json!([{ "containerID": 0, "hostID": 100_000, "size": 10 }]);
     let ended = bundle.probe(&["look"]).run();
     if ended.code == Some(0) {
-        let map = crate::bundle::parse(&ended.out)["look"]["uidMap"].to_string();
+        let map = crate::oci::bundle::parse(&ended.out)["look"]["uidMap"].to_string();
         assert!(!map.contains("100000"), "{map}");
     } else {
         ended.refused();
@@ -103,7 +103,7 @@ fn mounts(lab: &Lab) {
         ("/dev/mqueue", "mqueue"),
         ("/sys", "sysfs"),
     ] {
-        assert_eq!(crate::config::mount_at(&seen, point)["type"], kind, "{point}");
+        assert_eq!(crate::oci::config::mount_at(&seen, point)["type"], kind, "{point}");
     }
 }
 

@@ -5,9 +5,9 @@ use std::os::fd::AsRawFd;
 
 use serde_json::Value;
 
-use crate::bundle::{Bundle, parse};
-use crate::lab::Lab;
-use crate::verdict::{Property, property};
+use crate::oci::bundle::{Bundle, parse};
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[

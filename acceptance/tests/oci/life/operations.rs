@@ -3,9 +3,9 @@
 use serde_json::json;
 use std::fs;
 
-use crate::bundle::{await_value, says_missing};
-use crate::lab::Lab;
-use crate::verdict::{Property, property};
+use crate::oci::bundle::{await_value, says_missing};
+use crate::oci::lab::Lab;
+use crate::oci::verdict::{Property, property};
 
 /// The properties.
 pub const PROPERTIES: &[Property] = &[
@@ -112,7 +112,7 @@ fn later_changes(lab: &Lab) {
     bundle.save();
     bundle.runtime(&["start", &bundle.id]).ok();
     let line = await_value("the probe's line", || bundle.printed().lines().next().map(str::to_owned));
-    let seen = crate::bundle::parse(&line);
+    let seen = crate::oci::bundle::parse(&line);
     assert_eq!(seen["look"]["args"], before["process"]["args"]);
     assert_eq!(seen["look"]["hostname"], "gty");
 }
@@ -270,7 +270,7 @@ fn two_containers(lab: &Lab) {
     let mut bundle = lab.bundle();
     bundle.waiting(&[]);
     let other = format!("{}-other", bundle.id);
-    bundle.config["linux"]["cgroupsPath"] = format!("{}/{other}", crate::lab::cgroup_parent()).into();
+    bundle.config["linux"]["cgroupsPath"] = format!("{}/{other}", crate::oci::lab::cgroup_parent()).into();
     bundle.save();
     let mut command = bundle.command(&["run", "--detach", &other]);
     let code =
@@ -293,5 +293,5 @@ fn ends_others(lab: &Lab) {
     let pid: i32 = fs::read_to_string(file).unwrap().trim().parse().unwrap();
     let pidfd = gantry_linux::process::pidfd(pid).unwrap();
     bundle.end();
-    crate::receiver::await_readable(&pidfd, "the end of the other process");
+    crate::oci::receiver::await_readable(&pidfd, "the end of the other process");
 }

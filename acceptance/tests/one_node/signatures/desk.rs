@@ -1,7 +1,7 @@
 //! A node with a signature policy and a registry, and the tools and keys to sign there.
 
 use acceptance::nodes::{IMAGE, Nodes, Setup};
-use acceptance::{newest, packages, wait};
+use acceptance::{fixtures, forky, wait};
 use gantry_model::digest::Digest;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -32,10 +32,8 @@ impl Desk {
         let folder = tempfile::tempdir().expect("a folder");
         let policy = folder.path().join("policy.json");
         std::fs::write(&policy, r#"{"rules": []}"#).expect("a policy");
-        let nodes = Setup::new("signed", 1)
-            .flags(&[&format!("--signature-policy={}", policy.display())])
-            .flags(flags)
-            .up();
+        let nodes =
+            Setup::new(1).flags(&[&format!("--signature-policy={}", policy.display())]).flags(flags).up();
         nodes.import_quick_to_stop(1);
         let desk = Desk { nodes, folder };
         desk.make_keys();
@@ -95,12 +93,11 @@ impl Desk {
     }
 
     pub fn cosign(&self, line: &str) {
-        let download = |half: &std::path::Path| packages::download(half, &["cosign=3.0.4"]);
-        self.tool(packages::once(env!("CARGO_TARGET_TMPDIR"), "cosign", download).join("bin/cosign"), line);
+        self.tool(fixtures::conda(&["cosign=3.0.4"]).join("bin/cosign"), line);
     }
 
     pub fn notation(&self, line: &str) {
-        let tree = newest::programs("notation", &["notation"], "usr/bin/notation").expect("notation");
+        let tree = forky::unpacked("notation", &["notation"]);
         self.tool(tree.join("usr/bin/notation"), line);
     }
 

@@ -4,7 +4,7 @@
 //! the agents are its children.
 
 mod agents;
-#[path = "../../tests/lab/mod.rs"]
+#[path = "../../tests/integration/lab/mod.rs"]
 mod lab;
 /// The generated clients look for their codec here.
 #[path = "../../src/rpc"]

@@ -6,7 +6,6 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// Longest wait for any condition.
@@ -21,29 +20,14 @@ pub struct TestDaemon {
     pub name: String,
 }
 
-/// Folder of the compiled executables.
-fn built() -> PathBuf {
-    let test = std::env::current_exe().expect("own path");
-    test.parent().and_then(Path::parent).expect("target folder").to_owned()
+/// An executable that `cargo xtask test` has built and named in this variable.
+fn built(variable: &str) -> PathBuf {
+    std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set: run cargo xtask test")).into()
 }
 
-/// The runtime: named by GANTRY_RUNTIME, or built once by this test.
-fn runtime() -> PathBuf {
-    static BUILT: OnceLock<PathBuf> = OnceLock::new();
-    BUILT.get_or_init(find_runtime).clone()
-}
-
-fn find_runtime() -> PathBuf {
-    if let Some(path) = std::env::var_os("GANTRY_RUNTIME") {
-        return path.into();
-    }
-    let path = built().join("gantry-runtime");
-    let status = Command::new(env!("CARGO"))
-        .args(["build", "--quiet", "-p", "gantry-runtime", "--bin", "gantry-runtime"])
-        .status()
-        .expect("run cargo");
-    assert!(status.success() && path.exists(), "gantry-runtime was not built at {}", path.display());
-    path
+/// The `gantry` executable.
+pub fn gantry() -> PathBuf {
+    built("GANTRY")
 }
 
 impl TestDaemon {
@@ -65,11 +49,12 @@ impl TestDaemon {
         // With setsid, all its processes can be killed by their process group.
         Command::new("unshare")
             .args(["--net", "--mount", "--propagation", "slave", "--"])
-            .arg(built().join("examples/daemon"))
+            .arg(gantry())
+            .arg("daemon")
             .arg(arg("config-file", &folder.join("daemon.json")))
             .arg(arg("data-root", &folder.join("data")))
             .arg(arg("run-root", &folder.join("run")))
-            .arg(arg("runtime-path", &runtime()))
+            .arg(arg("runtime-path", &built("GANTRY_RUNTIME")))
             .arg(format!("--host=unix://{}", folder.join("api.sock").display()))
             .args([format!("--cgroup-parent={name}"), "--log-level=debug".to_owned()])
             .stdin(Stdio::null())

@@ -149,8 +149,8 @@ fn requests_are_read_as_dockerd_reads_them() {
 #[test]
 fn a_second_daemon_on_the_same_data_is_refused() {
     let daemon = TestDaemon::start("second");
-    let exe = std::env::current_exe().unwrap();
-    let output = std::process::Command::new(exe.parent().unwrap().parent().unwrap().join("examples/daemon"))
+    let output = std::process::Command::new(harness::gantry())
+        .arg("daemon")
         .arg(format!("--data-root={}", daemon.folder.path().join("data").display()))
         .arg(format!("--run-root={}", daemon.folder.path().join("run2").display()))
         .arg(format!("--host=unix://{}", daemon.folder.path().join("other.sock").display()))

@@ -1,4 +1,5 @@
-// Drives the panel in a real browser: `node browser.mjs CASE ADDRESS`. The suite `panel` of the acceptance tests runs it.
+// Drives the panel in a real browser: `node browser.mjs CASE ADDRESS`. The system tests of the area `panel` run it.
+// package.json pins Playwright to a version that still runs on Debian 12's Node.js 18.
 //
 // With SCREENSHOTS=FOLDER, some cases also take the pictures of the documentation.
 

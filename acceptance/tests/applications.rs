@@ -1,0 +1,131 @@
+//! Applications from Compose files: `gantry up` and what belongs to it, on one node that is in no cluster. What keys mean
+//! is also shown on a cluster of three.
+
+mod commands;
+mod covered;
+mod details;
+mod faults;
+mod habits;
+mod keys;
+mod languages;
+mod ports;
+mod selection;
+mod sources;
+mod specification;
+mod updates;
+
+use acceptance::docker::{Answer, Docker};
+use acceptance::nodes::{Nodes, Setup};
+use acceptance::suite::{Case, Suite};
+use std::path::PathBuf;
+use tempfile::TempDir;
+
+/// A node with the sample image.
+pub struct Bench {
+    nodes: Nodes,
+    /// The daemons' folder for descriptions of devices. In the host's own, the nodes of other tests would find them too.
+    devices: TempDir,
+}
+
+impl Bench {
+    fn new(count: usize) -> Self {
+        let devices = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder for devices: {e}"));
+        let flag = format!("--cdi-spec-dir={}", devices.path().display());
+        let nodes = Setup::new(count).flags(&[&flag]).up();
+        nodes.import_quick_to_stop(1);
+        Self { nodes, devices }
+    }
+
+    /// The client of the node on which a container is. Where its successor runs elsewhere, that node counts.
+    pub fn docker_of(&self, container: &str) -> &Docker {
+        let runs = |docker: &Docker| {
+            let found = docker.get(&format!("containers/{container}/json")).ok()?;
+            Some(found["State"]["Running"] == true)
+        };
+        let nodes = self.nodes.all().iter().filter_map(|docker| Some((runs(docker)?, docker)));
+        let found = nodes.max_by_key(|(runs, _)| *runs);
+        found.unwrap_or_else(|| panic!("no node has a container {container}")).1
+    }
+
+    /// Gantry's client.
+    pub fn gantry(&self) -> Docker {
+        self.nodes.cli(1)
+    }
+
+    /// Writes a file of the application, and returns its path.
+    pub fn write(&self, name: &str, text: &str) -> PathBuf {
+        let path = self.nodes.path("app").join(name);
+        let written = std::fs::create_dir_all(path.parent().unwrap_or(&path))
+            .and_then(|()| std::fs::write(&path, text));
+        written.unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
+        path
+    }
+
+    /// Runs a command of `gantry compose` for the application.
+    pub fn compose(&self, words: &[&str]) -> Answer {
+        let file = self.nodes.path("app").join("compose.yaml").display().to_string();
+        self.gantry().try_run(["compose", "-f", &file].iter().chain(words))
+    }
+
+    /// Writes the Compose file, and runs it.
+    pub fn try_up(&self, text: &str, flags: &[&str]) -> Answer {
+        self.write("compose.yaml", text);
+        self.compose(&[&["up"], flags].concat())
+    }
+
+    /// The same for an application that must run.
+    pub fn up(&self, text: &str) -> String {
+        let answer = self.try_up(text, &[]);
+        assert_eq!(answer.code, 0, "{}\n{}", answer.err, answer.out);
+        answer.err
+    }
+
+    /// Makes a single node a manager, as the first `gantry up` would.
+    pub fn ensure_swarm(&self) {
+        if !self.is_cluster() {
+            self.nodes.docker(1).ok(&format!("swarm init --advertise-addr {}", self.nodes.address(1)));
+        }
+    }
+
+    /// Whether there are several nodes.
+    pub fn is_cluster(&self) -> bool {
+        self.nodes.all().len() > 1
+    }
+
+    /// The output of a command of `gantry compose` that must succeed.
+    pub fn done(&self, words: &[&str]) -> String {
+        let answer = self.compose(words);
+        assert_eq!(answer.code, 0, "{words:?}: {}{}", answer.err, answer.out);
+        answer.out.trim().to_owned()
+    }
+
+    /// The output of a command in a container.
+    pub fn exec(&self, service: &str, words: &[&str]) -> String {
+        let answer = self.compose(&[&["exec", "-T", service], words].concat());
+        assert_eq!(answer.code, 0, "{words:?} in {service}: {}", answer.err);
+        answer.out.trim().to_owned()
+    }
+}
+
+/// Cases that are also run on three nodes.
+const EVERYWHERE: [&[Case<Bench>]; 10] = [
+    keys::CASES,
+    specification::CASES,
+    details::CASES,
+    ports::CASES,
+    commands::CASES,
+    selection::EVERYWHERE,
+    faults::EVERYWHERE,
+    habits::EVERYWHERE,
+    sources::EVERYWHERE,
+    updates::EVERYWHERE,
+];
+const ALONE: [&[Case<Bench>]; 6] =
+    [covered::CASES, updates::CASES, faults::CASES, habits::CASES, sources::CASES, selection::CASES];
+
+/// Registers the tests of this area.
+pub fn register(suite: &mut Suite) {
+    suite.add("applications", || Bench::new(1), &[ALONE.as_slice(), &EVERYWHERE].concat());
+    suite.add_with("applications::cluster", || Bench::new(3), &EVERYWHERE, Case::in_full_tier);
+    suite.add("applications::languages", || Bench::new(1), &[languages::CASES]);
+}

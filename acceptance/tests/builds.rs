@@ -1,0 +1,84 @@
+//! Images from Dockerfiles, built by the clients that people have: docker with buildx and compose, docker without them, and
+//! `gantry build`.
+
+mod agents;
+mod cache;
+mod dockerfiles;
+mod faults;
+mod flags;
+mod foreign;
+mod history;
+mod language;
+mod logins;
+mod machines;
+mod outputs;
+pub mod project;
+mod projects;
+pub mod proxy;
+mod remote;
+mod sessions;
+mod stages;
+pub mod stock;
+
+use acceptance::docker::Docker;
+use acceptance::fixtures;
+use acceptance::nodes::Nodes;
+use acceptance::suite::Suite;
+use std::path::PathBuf;
+
+/// A node with the sample image, and the stock clients.
+pub struct Bench {
+    nodes: Nodes,
+    stock: PathBuf,
+}
+
+impl Bench {
+    fn new() -> Self {
+        let nodes = Nodes::up(1);
+        nodes.import_sample(1);
+        Self { nodes, stock: stock::clients() }
+    }
+
+    /// Docker's client with buildx and compose.
+    pub fn docker(&self) -> Docker {
+        self.docker_of(&self.nodes, 1)
+    }
+
+    /// The same client for a node that a case has started itself.
+    pub fn docker_of(&self, nodes: &Nodes, number: usize) -> Docker {
+        stock::configure(&nodes.path("config.json"), &self.stock);
+        nodes.docker(number).by(self.stock.join("docker"))
+    }
+
+    /// Debian 12's client 20.10, which orders its builds by `POST /build?version=2`.
+    pub fn debians(&self) -> Docker {
+        self.nodes.docker(1).by("/usr/bin/docker".into()).with("DOCKER_BUILDKIT", "1")
+    }
+
+    /// Gantry's own client.
+    pub fn gantry(&self) -> Docker {
+        self.nodes.cli(1)
+    }
+}
+
+/// Registers the tests of this area.
+pub fn register(suite: &mut Suite) {
+    let cases = &[
+        language::CASES,
+        dockerfiles::CASES,
+        cache::CASES,
+        stages::CASES,
+        machines::CASES,
+        sessions::CASES,
+        agents::CASES,
+        logins::CASES,
+        outputs::CASES,
+        flags::CASES,
+        history::CASES,
+        remote::CASES,
+        faults::CASES,
+        projects::CASES,
+    ];
+    suite.add_with("builds", Bench::new, cases, |case| case.requires(fixtures::micromamba));
+    suite.add("builds", Bench::new, &[foreign::CASES]);
+}

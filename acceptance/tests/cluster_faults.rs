@@ -1,0 +1,15 @@
+//! Faults in a cluster, and what must keep working: daemons, managers, nodes, links and paths fail one after
+//! the other.
+
+mod daemons;
+mod managers;
+mod paths;
+mod watched;
+
+use acceptance::cluster::up_with_image;
+use acceptance::suite::Suite;
+
+/// Registers the tests of this area.
+pub fn register(suite: &mut Suite) {
+    suite.add("cluster_faults", || up_with_image(3), &[daemons::CASES, paths::CASES, managers::CASES]);
+}

@@ -1,0 +1,82 @@
+//! Faults on purpose on three nodes (docs/game-day.md). Each is measured from a neighbour, or by the victim's own programs.
+
+mod ends;
+mod packets;
+mod policies;
+mod processes;
+
+use acceptance::cluster::{SOON, up_with_image};
+use acceptance::guest::Guest;
+use acceptance::nodes::Nodes;
+use acceptance::suite::Suite;
+use acceptance::wait;
+use gantry_model::fault::{Happening, Report};
+
+/// Registers the tests of this area.
+pub fn register(suite: &mut Suite) {
+    let up = || {
+        let nodes = up_with_image(3);
+        (2..=3).for_each(|number| nodes.import_quick_to_stop(number));
+        nodes
+    };
+    suite.add("game_day", up, &[packets::CASES, processes::CASES, policies::CASES, ends::CASES]);
+}
+
+/// `gantry fault …` on the first node, which must succeed.
+fn fault(nodes: &Nodes, line: &str) -> String {
+    nodes.cli(1).ok(&format!("fault {line}"))
+}
+
+fn report(nodes: &Nodes, node: usize, name: &str) -> Result<Report, String> {
+    serde_json::from_value(nodes.docker(node).get(&format!("gantry/faults/{name}/report"))?)
+        .map_err(|error| error.to_string())
+}
+
+/// Waits until a fault's record has so many entries of a kind, and returns what `pick` takes of them.
+fn noted(
+    nodes: &Nodes,
+    name: &str,
+    count: usize,
+    pick: impl Fn(&Happening) -> Option<&String>,
+) -> Vec<String> {
+    wait::until(&format!("the record of {name} grows"), SOON, || {
+        let entries = report(nodes, 1, name)?.entries;
+        let picked: Vec<String> = entries.iter().filter_map(|entry| pick(&entry.what).cloned()).collect();
+        if picked.len() >= count { Ok(picked) } else { Err(format!("{entries:?}")) }
+    })
+}
+
+fn victim(what: &Happening) -> Option<&String> {
+    if let Happening::Began { victim, .. } = what { Some(victim) } else { None }
+}
+
+fn why_ended(what: &Happening) -> Option<&String> {
+    if let Happening::Ended { detail, .. } = what { Some(detail) } else { None }
+}
+
+fn why_not(what: &Happening) -> Option<&String> {
+    if let Happening::HeldBack { detail, .. } | Happening::Failed { detail, .. } = what {
+        Some(detail)
+    } else {
+        None
+    }
+}
+
+/// Creates a fault of five minutes, and waits until it has hit so many.
+fn inject(nodes: &Nodes, name: &str, count: usize, flags: &str) -> Vec<String> {
+    fault(nodes, &format!("create {name} --detach --for 5m {flags}"));
+    noted(nodes, name, count, victim)
+}
+
+/// Measures while the container `victim` has a fault.
+fn during<T>(nodes: &Nodes, flags: &str, measure: impl FnOnce() -> T) -> T {
+    inject(nodes, "one", 1, &format!("--target container=victim {flags}"));
+    let measured = measure();
+    fault(nodes, "rm one");
+    measured
+}
+
+#[track_caller]
+fn has(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| text.contains(part)), "not all of {parts:?} are in:\n{text}");
+}

@@ -1,0 +1,38 @@
+//! Gantry's own command line against real daemons, as a user sees it and in comparison with the stock docker
+//! command.
+
+mod applications;
+mod as_docker;
+mod containers;
+mod errors;
+mod flags;
+mod images;
+mod lists;
+mod runs;
+mod services;
+mod shells;
+mod swarm;
+
+use acceptance::cluster::up_with_image;
+use acceptance::suite::Suite;
+
+/// Registers the tests of this area.
+pub fn register(suite: &mut Suite) {
+    suite.add("gantry_cli", || (), &[flags::CASES]);
+    suite.add(
+        "gantry_cli",
+        || up_with_image(3),
+        &[
+            shells::CASES,
+            runs::CASES,
+            containers::CASES,
+            images::CASES,
+            lists::CASES,
+            errors::CASES,
+            services::CASES,
+            swarm::CASES,
+            applications::CASES,
+            as_docker::CASES,
+        ],
+    );
+}

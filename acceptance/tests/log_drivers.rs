@@ -1,0 +1,60 @@
+//! Log drivers with real receivers: what arrives there, and what happens while they or the daemon are away.
+
+mod faults;
+mod formats;
+mod plugins;
+mod receivers;
+
+use acceptance::nodes::{IMAGE, Nodes};
+use acceptance::suite::Suite;
+use acceptance::wait;
+use jiff::Timestamp;
+use serde_json::Value;
+use std::time::Duration;
+
+const SOON: Duration = Duration::from_secs(30);
+
+/// Registers the tests of this area.
+pub fn register(suite: &mut Suite) {
+    let node = || {
+        let nodes = Nodes::up(1);
+        nodes.import_quick_to_stop(1);
+        receivers::make_certificates(&nodes);
+        nodes
+    };
+    suite.add("log_drivers", node, &[formats::CASES, faults::CASES, plugins::CASES]);
+}
+
+/// Runs a script with these flags. `log` is a driver and its options, with spaces between them.
+fn run(nodes: &Nodes, flags: &str, log: &str, script: &str) -> String {
+    let line = format!("run --network none {flags} {} {IMAGE} sh -c", log_flags(log));
+    nodes.docker(1).ok_args(&line.split_whitespace().chain([script]).collect::<Vec<_>>())
+}
+
+fn log_flags(log: &str) -> String {
+    format!("--log-driver {}", log.split_whitespace().collect::<Vec<_>>().join(" --log-opt "))
+}
+
+fn is_now(seconds: f64) -> bool {
+    (Timestamp::now().as_second() as f64 - seconds).abs() < 60.0
+}
+
+/// Waits for an event of a container, and returns its attributes.
+fn await_event(nodes: &Nodes, container: &str, action: &str) -> Value {
+    wait::until(&format!("the event {action} of {container}"), SOON, || {
+        let filters = format!("--filter container={container} --filter event={action}");
+        let line = format!("events --since 1 --until 0s {filters} --format json");
+        let found = nodes.docker(1).ok(&line);
+        let last = found.lines().last().and_then(|line| serde_json::from_str::<Value>(line).ok());
+        last.map(|event| event["Actor"]["Attributes"].clone()).ok_or_else(|| "there is none".to_owned())
+    })
+}
+
+/// Waits until the node has delivered everything of containers that do not run.
+fn await_no_queue(nodes: &Nodes) {
+    let folder = nodes.playground().nodes[0].data.join("log-queues");
+    wait::until("all queues are gone", SOON, || {
+        let count = std::fs::read_dir(&folder).expect("the queues").count();
+        wait::that(count == 0, format!("there are {count}"))
+    });
+}

@@ -1,0 +1,44 @@
+//! The OCI runtime specification, one property at a time: a case runs a container with a configuration and
+//! checks what the probe inside reports.
+//!
+//! The full tier runs the same cases with runc and crun, which shows that they test the specification and not
+//! Gantry's behaviour. Known deviations are listed in [`exceptions`]; one that no longer applies is a failure.
+//! `GANTRY_OCI_DOCUMENT=write` updates the tables of docs/oci-conformance.md.
+
+mod bundle;
+mod command_line;
+mod config;
+mod config_linux;
+mod document;
+mod exceptions;
+mod features;
+mod lab;
+mod life;
+mod receiver;
+mod verdict;
+
+use acceptance::suite::{Suite, Tags};
+use lab::Runtime;
+use verdict::Property;
+
+/// The chapters in the order of the specification.
+pub const CHAPTERS: &[(&str, &[&[Property]])] = &[
+    ("Configuration (config.md)", config::PROPERTIES),
+    ("Configuration for Linux (config-linux.md)", config_linux::PROPERTIES),
+    ("Life cycle and operations (runtime.md, runtime-linux.md)", life::PROPERTIES),
+    ("Features (features.md)", features::PROPERTIES),
+    ("Command line (runc's)", command_line::PROPERTIES),
+];
+
+/// Registers the tests of this area.
+pub fn register(suite: &mut Suite) {
+    suite.push("oci::the document lists the properties and exceptions".to_owned(), Tags::default(), || {
+        document::check(CHAPTERS, exceptions::EXCEPTIONS)
+            .unwrap_or_else(|e| panic!("docs/oci-conformance.md: {e}"));
+    });
+    for runtime in Runtime::ALL {
+        for property in CHAPTERS.iter().flat_map(|(_, parts)| parts.concat()) {
+            verdict::register(suite, runtime, property);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Plug-ins of each kind, under the stock client: the examples of docs/plugins.md, the same with faults, and plug-ins that
+//! others wrote.
+
+mod authorization;
+mod logs;
+mod managed;
+mod networks;
+mod others;
+mod volumes;
+
+use acceptance::docker::Docker;
+use acceptance::nodes::{Nodes, Setup};
+use acceptance::programs::Programs;
+use acceptance::suite::Suite;
+use acceptance::wait;
+use serde_json::Value;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+const SOON: Duration = Duration::from_secs(30);
+
+/// Registers the tests of this area.
+pub fn register(suite: &mut Suite) {
+    suite.add(
+        "plugins",
+        || (),
+        &[volumes::CASES, networks::CASES, logs::CASES, managed::CASES, authorization::CASES, others::CASES],
+    );
+}
+
+/// Nodes that look for plug-ins in a folder of their own, and wait four seconds for an answer.
+struct Bench {
+    nodes: Nodes,
+    folder: tempfile::TempDir,
+}
+
+impl Bench {
+    fn new(flags: &[&str]) -> Self {
+        Self::of(1, flags)
+    }
+
+    fn of(count: usize, flags: &[&str]) -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
+        let own = format!("--plugin-dir={}", folder.path().display());
+        let nodes = Setup::new(count).flags(&[&own, "--plugin-timeout=4"]).flags(flags).up();
+        Self { nodes, folder }
+    }
+
+    fn with_image(self) -> Self {
+        (1..=self.nodes.all().len()).for_each(|number| self.nodes.import_quick_to_stop(number));
+        self
+    }
+
+    fn docker(&self) -> &Docker {
+        self.nodes.docker(1)
+    }
+
+    /// Starts an example under a name, in the network of the first node.
+    fn start(&self, script: &str, name: &str, arguments: &[&str]) -> Running {
+        Running::start(script, self.folder.path(), name, arguments, |command| self.nodes.spawn_on(1, command))
+    }
+
+    /// Asserts that a command fails with all these words.
+    fn refuses(&self, line: &str, words: &[&str]) {
+        let said = self.docker().fails(line).err;
+        assert!(words.iter().all(|word| said.contains(word)), "{line}: {said}");
+    }
+
+    fn restart(&self) {
+        self.nodes.kill_daemon(1);
+        self.nodes.start_daemon(1);
+    }
+}
+
+/// An example that runs. Dropping it kills it, and leaves its socket.
+struct Running {
+    socket: PathBuf,
+    _process: Programs,
+}
+
+impl Running {
+    fn start(
+        script: &str,
+        folder: &Path,
+        name: &str,
+        arguments: &[&str],
+        spawn: impl Fn(Command) -> Child,
+    ) -> Self {
+        let socket = folder.join(format!("{name}.sock"));
+        let mut command = Command::new("/usr/bin/python3");
+        command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/plugins/watched.py"));
+        command.arg(acceptance::plugin::examples().join(format!("{script}.py"))).arg(&socket).args(arguments);
+        // Python reports each client that has stopped waiting.
+        command.stderr(Stdio::null());
+        let process = Programs(vec![spawn(command)]);
+        wait::until("the plug-in listens", SOON, || UnixStream::connect(&socket).map_err(|e| e.to_string()));
+        Self { socket, _process: process }
+    }
+
+    /// The requests of all calls of a method so far, also to earlier processes of this name.
+    fn calls(&self, method: &str) -> Vec<Value> {
+        let text = std::fs::read_to_string(self.socket.with_added_extension("calls")).unwrap_or_default();
+        let calls = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        calls.filter(|call| call["method"] == method).map(|call| call["request"].clone()).collect()
+    }
+
+    fn await_calls(&self, method: &str, count: usize) -> Vec<Value> {
+        wait::until(&format!("{count} calls of {method}"), SOON, || {
+            let calls = self.calls(method);
+            wait::that(calls.len() == count, format!("{calls:?}")).map(|()| calls)
+        })
+    }
+
+    /// Lets a method misbehave (see watched.py), until the result is dropped.
+    fn fault(&self, method: &str, fault: &str) -> Fault {
+        let path = self.socket.with_added_extension(method);
+        std::fs::write(&path, fault).expect("a fault");
+        Fault(path)
+    }
+}
+
+struct Fault(PathBuf);
+
+impl Drop for Fault {
+    fn drop(&mut self) {
+        let _gone = std::fs::remove_file(&self.0);
+    }
+}

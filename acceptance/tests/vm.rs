@@ -1,0 +1,25 @@
+//! The guests of `cargo xtask vm`, which have another kernel, cgroup v2 only, SELinux, AppArmor, criu or systemd.
+
+use acceptance::suite::{Case, Suite, full};
+use std::process::Command;
+
+const CASES: &[Case<()>] = &[
+    full("runtime", |()| boot("runtime")),
+    full("oci", |()| boot("oci")),
+    full("selinux", |()| boot("selinux")),
+    full("engine", |()| boot("engine")),
+    full("engine-classes", |()| boot("engine-classes")),
+    full("engine-selinux", |()| boot("engine-selinux")),
+    full("checkpoint", |()| boot("checkpoint")),
+    full("systemd", |()| boot("systemd")),
+];
+
+/// Registers the tests of this area. Software emulation occupies two CPUs, and the guests share a build directory.
+pub fn register(suite: &mut Suite) {
+    suite.add_with("vm", || (), &[CASES], Case::serial);
+}
+
+fn boot(guest: &str) {
+    let status = Command::new(env!("CARGO")).args(["xtask", "vm", guest]).status().expect("start cargo");
+    assert!(status.success(), "cargo xtask vm {guest}: {status}");
+}

@@ -1,0 +1,450 @@
+//! A test lab: clusters of several nodes in one process, on loopback addresses, with an executor that only
+//! pretends to run tasks.
+
+#![allow(dead_code)]
+
+#[path = "../../../../../acceptance/src/etcd.rs"]
+pub mod etcd;
+
+use etcd::Etcd;
+use futures_util::StreamExt;
+use gantry_cluster::{
+    Adopted, Cluster, ClusterConfig, Error, Executor, ImageSource, InitRequest, JoinRequest, LogChunk,
+    LogOptions, LogSource, LogStream, StoreSpec, TaskContext, TaskController, TaskError, TaskExit, Timing,
+    async_trait,
+};
+use gantry_model::id::{NodeId, TaskId};
+use gantry_model::node::{NodeDescription, NodePlatform, NodeResources, NodeRole, PathTrouble};
+use gantry_model::overlay::OverlayState;
+use gantry_model::service::{ContainerSpec, ServiceMode, ServiceSpec, TaskSpec};
+use gantry_model::task::{Task, TaskContainerStatus, TaskState};
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+use tokio::sync::watch;
+
+/// A simulated container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pretended {
+    Created,
+    Running,
+    Exited(i64),
+}
+
+/// The containers of one node. They outlive the daemon, so the lab keeps them.
+#[derive(Default)]
+pub struct Containers {
+    pub all: Mutex<BTreeMap<TaskId, watch::Sender<Pretended>>>,
+    pub starts: Mutex<Vec<TaskId>>,
+    pub overlays: Mutex<Vec<OverlayState>>,
+    pub trouble: Mutex<Vec<PathTrouble>>,
+    pub silent: Mutex<Vec<NodeId>>,
+    pub output: watch::Sender<BTreeMap<TaskId, Vec<LogChunk>>>,
+}
+
+impl Containers {
+    /// Ends a container as if its process had ended.
+    pub fn exit(&self, task: &TaskId, code: i64) {
+        if let Some(state) = self.all.lock().unwrap().get(task) {
+            state.send_replace(Pretended::Exited(code));
+        }
+    }
+
+    /// Writes a line to a container's log.
+    pub fn say(&self, task: &TaskId, line: &str) {
+        let data = format!("{line}\n").into();
+        let chunk = LogChunk { time: jiff::Timestamp::now(), source: LogSource::Stdout, data };
+        self.output.send_modify(|output| output.entry(task.clone()).or_default().push(chunk));
+    }
+
+    pub fn running(&self) -> Vec<TaskId> {
+        let all = self.all.lock().unwrap();
+        all.iter()
+            .filter(|(_, state)| *state.borrow() == Pretended::Running)
+            .map(|(task, _)| task.clone())
+            .collect()
+    }
+
+    pub fn starts(&self) -> usize {
+        self.starts.lock().unwrap().len()
+    }
+}
+
+/// Pretends to run tasks. The image controls the result: `reject` cannot be prepared, and `exit:N` ends at
+/// once.
+pub struct PretendExecutor {
+    hostname: String,
+    containers: Arc<Containers>,
+}
+
+#[async_trait]
+impl Executor for PretendExecutor {
+    async fn describe(&self) -> NodeDescription {
+        NodeDescription {
+            hostname: self.hostname.clone(),
+            platform: NodePlatform { architecture: "x86_64".into(), os: "linux".into() },
+            resources: NodeResources {
+                nano_cpus: 4_000_000_000,
+                memory_bytes: 8 << 30,
+                ..NodeResources::default()
+            },
+            ..NodeDescription::default()
+        }
+    }
+
+    async fn learn_overlay(&self, overlay: OverlayState) {
+        self.containers.overlays.lock().unwrap().push(overlay);
+    }
+
+    async fn follow_overlay(&self) -> Result<(), TaskError> {
+        Ok(())
+    }
+
+    async fn learn_networks(&self, _: &[gantry_model::network::Network]) {}
+
+    fn controller(&self, task: TaskContext, _: ImageSource) -> Arc<dyn TaskController> {
+        Arc::new(PretendController { context: task, containers: self.containers.clone() })
+    }
+
+    async fn retain(&self, tasks: &[TaskId]) {
+        self.containers.all.lock().unwrap().retain(|task, _| tasks.contains(task));
+    }
+
+    async fn logs(&self, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError> {
+        if !self.containers.output.borrow().contains_key(&task.id) {
+            self.containers.say(&task.id, &format!("hello from {} on {}", task.id, self.hostname));
+        }
+        let (task, follow, since) = (task.id.clone(), options.follow, options.since);
+        let start = (self.containers.output.subscribe(), 0);
+        let all = futures_util::stream::unfold(start, move |(mut output, at)| {
+            let task = task.clone();
+            async move {
+                loop {
+                    let next = output.borrow_and_update().get(&task).and_then(|lines| lines.get(at)).cloned();
+                    match next {
+                        Some(chunk) => return Some((Ok(chunk), (output, at + 1))),
+                        None if follow => output.changed().await.ok()?,
+                        None => return None,
+                    }
+                }
+            }
+        });
+        let is_asked = move |chunk: &Result<LogChunk, TaskError>| {
+            std::future::ready(
+                chunk.as_ref().is_ok_and(|chunk| since.is_none_or(|since| chunk.time >= since)),
+            )
+        };
+        Ok(Box::pin(all.filter(is_asked)))
+    }
+
+    fn path_trouble(&self) -> Vec<PathTrouble> {
+        self.containers.trouble.lock().unwrap().clone()
+    }
+
+    fn silent_nodes(&self) -> Vec<NodeId> {
+        self.containers.silent.lock().unwrap().clone()
+    }
+}
+
+struct PretendController {
+    context: TaskContext,
+    containers: Arc<Containers>,
+}
+
+impl PretendController {
+    fn image(&self) -> String {
+        self.context.task.spec.container_spec.as_ref().map(|c| c.image.clone()).unwrap_or_default()
+    }
+
+    fn state(&self) -> Option<watch::Receiver<Pretended>> {
+        self.containers.all.lock().unwrap().get(&self.context.task.id).map(watch::Sender::subscribe)
+    }
+}
+
+#[async_trait]
+impl TaskController for PretendController {
+    async fn adopt(&self) -> Adopted {
+        match self.state().map(|state| *state.borrow()) {
+            None => Adopted::Nothing,
+            Some(Pretended::Created) => Adopted::Created,
+            Some(Pretended::Running) => Adopted::Running,
+            Some(Pretended::Exited(_)) => Adopted::Exited,
+        }
+    }
+
+    async fn prepare(&self) -> Result<(), TaskError> {
+        if self.image().starts_with("reject") {
+            return Err(std::io::Error::other(format!("No such image: {}", self.image())).into());
+        }
+        let mut all = self.containers.all.lock().unwrap();
+        all.entry(self.context.task.id.clone()).or_insert_with(|| watch::Sender::new(Pretended::Created));
+        Ok(())
+    }
+
+    async fn start(&self) -> Result<(), TaskError> {
+        let all = self.containers.all.lock().unwrap();
+        let state = all.get(&self.context.task.id).ok_or_else(|| std::io::Error::other("no container"))?;
+        if *state.borrow() == Pretended::Created {
+            self.containers.starts.lock().unwrap().push(self.context.task.id.clone());
+            let image = self.image();
+            let exit = image.strip_prefix("exit:").and_then(|code| code.parse().ok());
+            state.send_replace(exit.map_or(Pretended::Running, Pretended::Exited));
+        }
+        Ok(())
+    }
+
+    async fn wait(&self) -> Result<TaskExit, TaskError> {
+        let mut state = self.state().ok_or_else(|| std::io::Error::other("the container was removed"))?;
+        let ended = state.wait_for(|state| matches!(state, Pretended::Exited(_))).await;
+        match ended.as_deref() {
+            Ok(Pretended::Exited(code)) => Ok(TaskExit { code: *code }),
+            _ => Err(std::io::Error::other("the container was removed").into()),
+        }
+    }
+
+    async fn stop(&self) -> Result<(), TaskError> {
+        self.containers.exit(&self.context.task.id, 143);
+        Ok(())
+    }
+
+    async fn remove(&self) -> Result<(), TaskError> {
+        self.containers.all.lock().unwrap().remove(&self.context.task.id);
+        Ok(())
+    }
+
+    async fn container(&self) -> Option<TaskContainerStatus> {
+        let state = *self.state()?.borrow();
+        let exit_code = if let Pretended::Exited(code) = state { code } else { 0 };
+        let container_id = format!("c-{}", self.context.task.id);
+        Some(TaskContainerStatus { container_id, pid: 1, exit_code, ..TaskContainerStatus::default() })
+    }
+}
+
+/// An address that nobody else has, so that no outgoing connection takes a port while its server restarts.
+fn own_ip() -> String {
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let (pid, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+    format!("127.{}.{}.{}", 100 + (pid >> 8) % 50 * 2 + u32::from(number / 250), pid & 255, 1 + number % 250)
+}
+
+/// Waits for a program, while the nodes go on.
+pub fn wait_for<T>(work: impl FnOnce() -> T) -> T {
+    tokio::task::block_in_place(work)
+}
+
+/// A new etcd with these flags.
+pub fn new_etcd(flags: &[&str]) -> Arc<Etcd> {
+    Arc::new(wait_for(|| Etcd::start(&own_ip(), flags)))
+}
+
+/// An etcd as a store.
+pub fn spec_of(etcd: &Etcd) -> StoreSpec {
+    let [ca_cert, cert, key] = ["ca.pem", "gantry.pem", "gantry.key"]
+        .map(|name| std::fs::read_to_string(etcd.file(name)).expect("PEM"));
+    StoreSpec { url: etcd.url(), ca_cert, cert, key, ..StoreSpec::default() }
+}
+
+/// Where a cluster keeps its state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Store {
+    Raft,
+    Etcd,
+}
+
+/// One node. Its folder, address and containers stay when the daemon stops.
+pub struct Machine {
+    pub name: String,
+    pub folder: TempDir,
+    pub addr: String,
+    pub timing: Timing,
+    pub containers: Arc<Containers>,
+    pub cluster: Cluster,
+    /// The etcd of the cluster that this node has made.
+    pub etcd: OnceLock<Arc<Etcd>>,
+}
+
+/// Stops everything first, because running tasks would write to the folder while it is removed.
+impl Drop for Machine {
+    fn drop(&mut self) {
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            tokio::task::block_in_place(|| runtime.block_on(self.cluster.shutdown()));
+        }
+    }
+}
+
+impl Machine {
+    /// A node outside any cluster.
+    pub async fn new(name: &str) -> Self {
+        Self::with(name, Timing::fast()).await
+    }
+
+    /// A node with other timeouts and intervals.
+    pub async fn with(name: &str, timing: Timing) -> Self {
+        let ip = own_ip();
+        let port =
+            TcpListener::bind((ip.as_str(), 0)).expect("a free port").local_addr().expect("address").port();
+        Self::at(name, timing, format!("{ip}:{port}")).await
+    }
+
+    /// A node with this address.
+    pub async fn at(name: &str, timing: Timing, addr: String) -> Self {
+        let folder = tempfile::Builder::new().prefix("gty-cluster-").tempdir().expect("folder");
+        let containers = Arc::new(Containers::default());
+        let cluster = open(name, folder.path().into(), &timing, &containers).await;
+        Self { name: name.into(), folder, addr, timing, containers, cluster, etcd: OnceLock::new() }
+    }
+
+    /// A cluster with one node.
+    pub async fn init(name: &str, store: Store) -> Self {
+        let machine = Self::new(name).await;
+        machine.found(store).await;
+        machine
+    }
+
+    /// Creates a cluster with this node. With [`Store::Etcd`] it starts its own etcd.
+    pub async fn found(&self, store: Store) {
+        let etcd = (store == Store::Etcd).then(|| self.etcd.get_or_init(|| new_etcd(&[])));
+        self.found_on(etcd.map(|etcd| spec_of(etcd)).unwrap_or_default()).await.expect("init");
+    }
+
+    /// Makes a cluster with this node and this store.
+    pub async fn found_on(&self, store: StoreSpec) -> Result<NodeId, Error> {
+        let (listen_addr, advertise_addr) = (self.addr.clone(), self.addr.clone());
+        self.cluster.init(InitRequest { listen_addr, advertise_addr, store, ..InitRequest::default() }).await
+    }
+
+    /// The names of the files and folders of its stores.
+    pub fn stores(&self) -> Vec<String> {
+        let names = std::fs::read_dir(self.folder.path()).expect("its folder").flatten();
+        let names = names.filter_map(|entry| entry.file_name().into_string().ok());
+        names.filter(|name| name.starts_with("raft") || name.starts_with("store")).collect()
+    }
+
+    /// Joins the cluster of a manager.
+    pub async fn join(&self, manager: &Machine, token: &str) -> Result<(), Error> {
+        let request = JoinRequest {
+            remote_addrs: vec![manager.addr.clone()],
+            token: token.into(),
+            listen_addr: self.addr.clone(),
+            advertise_addr: self.addr.clone(),
+            ..JoinRequest::default()
+        };
+        self.cluster.join(request).await
+    }
+
+    /// Another manager of the cluster.
+    pub async fn manager(name: &str, of: &Machine) -> Self {
+        let machine = Self::with(name, of.timing.clone()).await;
+        let token = of.cluster.swarm().await.expect("swarm").join_tokens.manager;
+        machine.join(of, &token).await.expect("join as manager");
+        machine
+    }
+
+    /// A worker of the cluster.
+    pub async fn worker(name: &str, of: &Machine) -> Self {
+        let machine = Self::with(name, of.timing.clone()).await;
+        let token = of.cluster.swarm().await.expect("swarm").join_tokens.worker;
+        machine.join(of, &token).await.expect("join as worker");
+        machine
+    }
+
+    /// Stops the daemon. The containers keep running.
+    pub async fn stop(&self) {
+        self.cluster.shutdown().await;
+    }
+
+    /// Starts the daemon again.
+    pub async fn start(&mut self) {
+        self.cluster = open(&self.name, self.folder.path().into(), &self.timing, &self.containers).await;
+    }
+
+    pub fn id(&self) -> gantry_model::id::NodeId {
+        self.cluster.info().node_id
+    }
+
+    /// Tasks of a service in this state.
+    pub async fn tasks(&self, service: &str, state: TaskState) -> Vec<Task> {
+        let Ok(service) = self.cluster.service(service).await else { return Vec::new() };
+        let tasks = self.cluster.tasks().await.unwrap_or_default();
+        tasks.into_iter().filter(|task| task.service_id == service.id && task.status.state == state).collect()
+    }
+
+    /// Waits until this many tasks of a service run.
+    pub async fn wait_running(&self, service: &str, count: usize) -> Vec<Task> {
+        let what = format!("{count} tasks of {service} run");
+        until(&what, Duration::from_secs(20), || async {
+            let tasks = self.tasks(service, TaskState::Running).await;
+            tasks.iter().filter(|task| task.desired_state == TaskState::Running).count() == count
+        })
+        .await;
+        self.tasks(service, TaskState::Running).await
+    }
+}
+
+async fn open(name: &str, state_dir: PathBuf, timing: &Timing, containers: &Arc<Containers>) -> Cluster {
+    let _ = tracing_subscriber::fmt()
+        .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
+        .with_test_writer()
+        .try_init();
+    let executor = Arc::new(PretendExecutor { hostname: name.into(), containers: containers.clone() });
+    Cluster::open(ClusterConfig { state_dir, executor, timing: timing.clone() }).await.expect("open")
+}
+
+/// Waits for a condition. Fails with the name of the condition if it does not come true in time.
+pub async fn until<F, Fut>(what: &str, limit: Duration, condition: F)
+where
+    F: Fn() -> Fut,
+    Fut: Future<Output = bool>,
+{
+    let deadline = Instant::now() + limit;
+    while !condition().await {
+        assert!(Instant::now() < deadline, "not within {limit:?}: {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Long enough for anything on a busy machine.
+pub const LONG: Duration = Duration::from_secs(20);
+
+/// Three managers. The first one leads.
+pub async fn three(store: Store) -> (Machine, Machine, Machine) {
+    let one = Machine::init("one", store).await;
+    let two = Machine::manager("two", &one).await;
+    let three = Machine::manager("three", &one).await;
+    (one, two, three)
+}
+
+/// The leader, as seen by this node.
+pub async fn leader_seen_by(machine: &Machine) -> Option<gantry_model::id::NodeId> {
+    let nodes = machine.cluster.nodes().await.ok()?;
+    nodes
+        .into_iter()
+        .find(|node| node.manager_status.as_ref().is_some_and(|status| status.leader))
+        .map(|node| node.id)
+}
+
+/// Promotes or demotes a node.
+pub async fn set_role(by: &Machine, node: &Machine, role: NodeRole) -> Result<(), gantry_cluster::Error> {
+    let object = by.cluster.node(node.id().as_str()).await?;
+    let mut spec = object.spec.clone();
+    spec.role = role;
+    by.cluster.update_node(node.id().as_str(), object.version, spec).await
+}
+
+/// A replicated service.
+pub fn service(name: &str, image: &str, replicas: u64) -> ServiceSpec {
+    ServiceSpec {
+        name: name.into(),
+        task_template: TaskSpec {
+            container_spec: Some(ContainerSpec { image: image.into(), ..ContainerSpec::default() }),
+            ..TaskSpec::default()
+        },
+        mode: ServiceMode::Replicated { replicas },
+        ..ServiceSpec::default()
+    }
+}

@@ -1,0 +1,83 @@
+//! A build without files: it evaluates a Dockerfile over base images that exist only here.
+
+use gantry_dockerfile::{Base, Error, Evaluated, Options, Plan, Source, StageId, parse};
+use gantry_model::container::Program;
+use gantry_model::platform::Platform;
+use std::sync::Arc;
+
+pub const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// A Dockerfile with what a client asks of it.
+pub struct Build {
+    pub file: String,
+    pub options: Options,
+    /// The configuration of the image `base`; other images have none.
+    pub base: Program,
+}
+
+impl Build {
+    pub fn new(file: &str) -> Build {
+        let options = Options::new(Platform::new("linux", "amd64", None));
+        Build { file: file.to_owned(), options, base: Program::default() }
+    }
+
+    pub fn arg(mut self, name: &str, value: &str) -> Build {
+        self.options.build_args.insert(name.to_owned(), value.to_owned());
+        self
+    }
+
+    pub fn target(mut self, name: &str) -> Build {
+        self.options.target = Some(name.to_owned());
+        self
+    }
+
+    pub fn context(mut self, name: &str) -> Build {
+        self.options.contexts.insert(name.to_owned());
+        self
+    }
+
+    pub fn over(mut self, base: Program) -> Build {
+        self.base = base;
+        self
+    }
+
+    /// Evaluates all stages that are needed.
+    pub fn plan(&self) -> Result<Plan, Error> {
+        let mut plan = Plan::new(parse(self.file.as_bytes())?, self.options.clone())?;
+        loop {
+            let missing: Vec<(StageId, Source)> =
+                plan.missing().into_iter().map(|(stage, source)| (stage, source.clone())).collect();
+            if missing.is_empty() {
+                break;
+            }
+            for (stage, source) in missing {
+                let is_base = matches!(&source, Source::Image(image, _) if image.familiar_name() == "base");
+                let program = if is_base { self.base.clone() } else { Program::default() };
+                plan.provide(stage, Base { program, ..Base::default() })?;
+            }
+        }
+        for stage in plan.order() {
+            plan.evaluate(stage)?;
+        }
+        plan.check()?;
+        Ok(plan)
+    }
+
+    pub fn result(&self) -> Result<Arc<Evaluated>, Error> {
+        let mut plan = self.plan()?;
+        plan.evaluate(plan.target())
+    }
+
+    pub fn error(&self) -> String {
+        self.result().map_or_else(|error| error.to_string(), |_| "no error".to_owned())
+    }
+
+    /// The history of the target stage; entries without a layer have a dash in front.
+    pub fn history(&self) -> Vec<String> {
+        let result = self.result().unwrap_or_else(|error| panic!("{error} in\n{}", self.file));
+        let entries = result.steps.iter().filter_map(|step| step.history.as_ref());
+        entries
+            .map(|entry| format!("{}{}", if entry.empty_layer { "- " } else { "" }, entry.created_by))
+            .collect()
+    }
+}

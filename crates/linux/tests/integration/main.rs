@@ -1,0 +1,4 @@
+//! Integration tests of the kernel interfaces, in private namespaces. They need root.
+
+mod network;
+mod overlay;

@@ -1,0 +1,11 @@
+//! Integration tests of the network layer, in private namespaces. They need root.
+
+mod bridge;
+mod crash;
+mod doctor;
+mod ipv6;
+mod lives;
+mod overlay;
+mod probe;
+mod races;
+mod world;

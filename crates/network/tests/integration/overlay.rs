@@ -1,0 +1,768 @@
+//! Overlay networks, virtual addresses and the routing mesh on several nodes. Needs root.
+
+use crate::world::*;
+use gantry_linux::netlink::Socket;
+use gantry_linux::netns::NetNs;
+use gantry_model::id::{NetworkId, NodeId, ServiceId};
+use gantry_model::network::NetworkSpec;
+use gantry_model::overlay::*;
+use gantry_network::{Attachment, Sandbox, SandboxSpec};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::time::Duration;
+
+const NETWORK: &str = "overlaynet1";
+const RESOLVER: (Ipv4Addr, u16) = (Ipv4Addr::new(127, 0, 0, 11), 53);
+const VIP: Ipv4Addr = Ipv4Addr::new(10, 9, 1, 2);
+
+const VIP_6: Ipv6Addr = Ipv6Addr::new(0xfd09, 0, 0, 1, 0, 0, 0, 2);
+
+fn ip(last: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 9, 1, last)
+}
+
+fn six(last: u8) -> Ipv6Addr {
+    Ipv6Addr::new(0xfd09, 0, 0, 1, 0, 0, 0, last.into())
+}
+
+/// The addresses of a container.
+fn ips(last: u8) -> Vec<IpAddr> {
+    vec![ip(last).into(), six(last).into()]
+}
+
+/// The cluster's state as a planner would send it. Containers are named by the last byte of their address,
+/// and map to their node.
+struct Cluster {
+    members: BTreeMap<u8, usize>,
+    backends: Vec<u8>,
+    ports: Vec<IngressPort>,
+    nodes: usize,
+    /// The family of the addresses at which the nodes reach one another.
+    underlay: IpFamily,
+}
+
+impl Cluster {
+    fn new(nodes: usize) -> Self {
+        Self { members: BTreeMap::new(), backends: vec![], ports: vec![], nodes, underlay: IpFamily::V4 }
+    }
+
+    fn node_id(n: usize) -> NodeId {
+        NodeId::parse(&format!("node{n}")).expect("id")
+    }
+
+    fn node_address(&self, n: usize) -> IpAddr {
+        match self.underlay {
+            IpFamily::V4 => node_address(n).into(),
+            IpFamily::V6 => node_address_6(n).into(),
+        }
+    }
+
+    fn state(&self, n: usize) -> OverlayState {
+        let endpoint = |(last, node): (&u8, &usize)| OverlayEndpoint {
+            addresses: ips(*last),
+            node_address: self.node_address(*node),
+            names: vec![format!("c{last}")],
+        };
+        let service = ServiceVip {
+            service_id: ServiceId::parse("s1").expect("id"),
+            name: "web".into(),
+            aliases: vec!["www".into()],
+            vips: vec![VIP.into(), VIP_6.into()],
+            backends: self.backends.iter().flat_map(|last| ips(*last)).collect(),
+            leaving: vec![],
+            wakes: false,
+        };
+        let node = |n: usize| MeshNode {
+            id: Self::node_id(n),
+            hostname: format!("host{n}"),
+            index: u16::try_from(n).expect("few"),
+            address: self.node_address(n),
+        };
+        OverlayState {
+            node_id: Self::node_id(n),
+            node_address: self.node_address(n),
+            networks: vec![
+                OverlayNetwork {
+                    id: NetworkId::parse(NETWORK).expect("id"),
+                    name: "my".into(),
+                    vni: 4097,
+                    subnets: vec![Subnet::new(ip(0), 24), Subnet::new(six(0), 64)],
+                    gateways: ips(1),
+                    mtu: None,
+                    internal: false,
+                    endpoints: self.members.iter().map(|member| endpoint(member).into()).collect(),
+                    services: vec![service.into()],
+                }
+                .into(),
+            ],
+            ingress: Some(
+                IngressState {
+                    vni: 4096,
+                    nodes: (1..=self.nodes).map(node).collect(),
+                    ports: self.ports.clone(),
+                }
+                .into(),
+            ),
+        }
+    }
+
+    fn apply(&self, world: &World) {
+        for n in 1..=self.nodes {
+            world.node(n).networks().apply_overlay(self.state(n)).expect("apply");
+        }
+    }
+
+    fn publish(&mut self, protocols: &[Transport]) {
+        let tasks: Vec<IngressTask> = self
+            .backends
+            .iter()
+            .map(|last| IngressTask { node: Self::node_id(self.members[last]), addresses: ips(*last) })
+            .collect();
+        self.ports = protocols
+            .iter()
+            .map(|protocol| IngressPort {
+                published: 8080,
+                protocol: *protocol,
+                target: 80,
+                host_ip: None,
+                tasks: tasks.clone(),
+                leaving: vec![],
+                wakes: false,
+            })
+            .collect();
+    }
+}
+
+fn container(world: &World, node: usize, last: u8) -> Sandbox {
+    let name = format!("c{last}");
+    let attachment = Attachment { network: "my".into(), addresses: ips(last), ..Attachment::default() };
+    let spec = SandboxSpec {
+        id: id(u32::from(last)),
+        name: name.clone(),
+        hostname: name,
+        networks: vec![attachment],
+        ..SandboxSpec::default()
+    };
+    world.node(node).networks().create_sandbox(spec).expect("create")
+}
+
+/// Three nodes, with containers 11, 12 and 13 on nodes 1, 2 and 3.
+fn three() -> (World, Cluster, Vec<Sandbox>) {
+    three_with(&[])
+}
+
+/// As [`three`], on nodes with these kernel settings.
+fn three_with(settings: &[(&str, &str)]) -> (World, Cluster, Vec<Sandbox>) {
+    let world = World::open_with(3, settings);
+    let mut cluster = Cluster::new(3);
+    cluster.members = [(11, 1), (12, 2), (13, 3)].into();
+    cluster.apply(&world);
+    let sandboxes = [(1, 11), (2, 12), (3, 13)].map(|(node, last)| container(&world, node, last)).into();
+    (world, cluster, sandboxes)
+}
+
+#[test]
+fn nodes_that_know_each_other_by_ipv6_carry_both_families() {
+    let world = World::open(3);
+    let mut cluster = Cluster { underlay: IpFamily::V6, ..Cluster::new(3) };
+    cluster.members = [(11, 1), (12, 2)].into();
+    cluster.backends = vec![12];
+    cluster.publish(&[Transport::Tcp]);
+    cluster.apply(&world);
+    let (asker, server) = (container(&world, 1, 11), container(&world, 2, 12));
+    let _server = serve(&server.netns, 80, "c12");
+    for to in ips(12).into_iter().chain([VIP.into(), VIP_6.into()]) {
+        let from = if to.is_ipv4() { IpAddr::from(ip(11)) } else { six(11).into() };
+        assert_eq!(within(&asker, || ask_tcp((to, 80))).expect("an answer"), format!("c12 {from}"));
+    }
+    // The tunnel's own headers are 20 bytes longer.
+    let link = within(&asker, || Socket::route().and_then(|mut socket| socket.link("eth0")));
+    assert_eq!(link.expect("look").expect("eth0").mtu, 1430);
+    // Nodes 1 and 3 have no task.
+    for n in [1, 3] {
+        let answer = inside(&world.client, || ask_tcp((node_address(n), 8080)));
+        assert_eq!(answer.expect("by IPv4"), format!("c12 {CLIENT}"));
+        let answer = inside(&world.client, || ask_tcp((node_address_6(n), 8080)));
+        assert_eq!(answer.expect("by IPv6"), format!("c12 {CLIENT_6}"));
+    }
+}
+
+/// Sends requests until all expected answers have come. Returns the set of answers.
+fn collect(
+    what: &str,
+    expected: usize,
+    mut ask: impl FnMut() -> std::io::Result<String>,
+) -> BTreeSet<String> {
+    let mut answers = BTreeSet::new();
+    for _ in 0..200 {
+        answers.insert(ask().unwrap_or_else(|error| panic!("{what}: {error}")));
+        if answers.len() == expected {
+            return answers;
+        }
+    }
+    panic!("{what}: only {answers:?}")
+}
+
+#[test]
+fn containers_on_different_nodes_reach_each_other() {
+    let (world, _cluster, c) = three();
+    let _server = serve(&c[1].netns, 80, "c12");
+    assert_eq!(within(&c[0], || ask_tcp((ip(12), 80))).expect("answer"), "c12 10.9.1.11");
+    assert_eq!(within(&c[2], || ask_udp((ip(12), 80))).expect("answer"), "c12 10.9.1.13");
+    let look = |name: &str| within(&c[0], || resolve(RESOLVER, name, 1)).expect("an answer");
+    assert_eq!(look("c12"), (0, vec![vec![10, 9, 1, 12]]));
+    let _outside = serve_in(&world.client, 80, "outside");
+    assert_eq!(
+        within(&c[0], || ask_tcp((CLIENT, 80))).expect("outside"),
+        format!("outside {}", node_address(1))
+    );
+    let mtu =
+        within(&c[0], || Socket::route().and_then(|mut s| s.link("eth0"))).expect("link").expect("eth0").mtu;
+    assert_eq!(mtu, 1450);
+    let large = vec![7; 1450 - 28];
+    let server = within(&c[1], || UdpSocket::bind("0.0.0.0:99").expect("bind"));
+    server.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
+    within(&c[0], || {
+        let socket = UdpSocket::bind("0.0.0.0:0").expect("bind");
+        rustix::net::sockopt::set_ip_mtu_discover(&socket, rustix::net::sockopt::Ipv4PathMtuDiscovery::DO)
+            .expect("DF");
+        socket.send_to(&large, (ip(12), 99)).expect("send");
+    });
+    let mut buffer = [0; 2048];
+    assert_eq!(server.recv(&mut buffer).expect("the largest packet arrives whole"), large.len());
+}
+
+#[test]
+fn a_virtual_address_spreads_and_keeps_the_client() {
+    virtual_address(&[]);
+}
+
+#[test]
+fn a_virtual_address_needs_no_filter_in_bridges() {
+    virtual_address(&[("net/bridge/bridge-nf-call-iptables", "0")]);
+}
+
+fn virtual_address(settings: &[(&str, &str)]) {
+    let (world, mut cluster, c) = three_with(settings);
+    cluster.backends = vec![11, 12, 13];
+    cluster.apply(&world);
+    let servers: Vec<Server> =
+        (11..=13).map(|last| serve(&c[last - 11].netns, 80, &format!("c{last}"))).collect();
+    for (client, from) in c.iter().zip(11..) {
+        let expected: BTreeSet<String> = (11..=13).map(|last| format!("c{last} 10.9.1.{from}")).collect();
+        assert_eq!(collect("TCP", 3, || within(client, || ask_tcp((VIP, 80)))), expected);
+        assert_eq!(collect("UDP", 3, || within(client, || ask_udp((VIP, 80)))), expected);
+    }
+    for (client, from) in c.iter().zip(11..) {
+        let expected: BTreeSet<String> = (11..=13).map(|last| format!("c{last} {}", six(from))).collect();
+        assert_eq!(collect("TCP of IPv6", 3, || within(client, || ask_tcp((VIP_6, 80)))), expected);
+        assert_eq!(collect("UDP of IPv6", 3, || within(client, || ask_udp((VIP_6, 80)))), expected);
+    }
+    let table = ruleset(&NetNs::open(&c[0].netns).expect("open"));
+    assert!(table.contains("table ip gantry {") && table.contains("table ip6 gantry {"), "{table}");
+    let look = |name: &str, kind| {
+        let mut answer = within(&c[0], || resolve(RESOLVER, name, kind)).expect("an answer").1;
+        answer.sort();
+        answer
+    };
+    for name in ["web", "www"] {
+        assert_eq!(look(name, 1), [VIP.octets().to_vec()]);
+        assert_eq!(look(name, 28), [VIP_6.octets().to_vec()]);
+    }
+    for name in ["tasks.web", "tasks.www"] {
+        assert_eq!(look(name, 1), [11, 12, 13].map(|last| vec![10, 9, 1, last]));
+        assert_eq!(look(name, 28), [11, 12, 13].map(|last| six(last).octets().to_vec()));
+    }
+    let ping = within(&c[0], || std::process::Command::new("ping").args(["-c1", "-W2", "10.9.1.2"]).output());
+    if let Ok(output) = ping {
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    }
+    drop(servers);
+}
+
+#[test]
+fn a_backend_that_goes_takes_its_connections_along() {
+    let (world, mut cluster, c) = three();
+    cluster.backends = vec![12, 13];
+    cluster.apply(&world);
+    let first = serve(&c[1].netns, 80, "c12");
+    let _second = serve(&c[2].netns, 80, "c13");
+    // A UDP client with one socket always reaches the same backend.
+    let socket = within(&c[0], || UdpSocket::bind("0.0.0.0:0").expect("bind"));
+    socket.connect((VIP, 80)).expect("connect");
+    socket.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
+    let ask = || {
+        socket.send(b"?").expect("send");
+        let mut buffer = [0; 64];
+        let len = socket.recv(&mut buffer).ok()?;
+        Some(String::from_utf8_lossy(&buffer[..len]).into_owned())
+    };
+    let pinned = ask().expect("an answer");
+    assert!((0..5).all(|_| ask().as_ref() == Some(&pinned)));
+    drop(first);
+    let (gone, other) = if pinned.starts_with("c12") { (12, 13) } else { (13, 12) };
+    let _server = (gone == 13).then(|| serve(&c[1].netns, 80, "c12"));
+    cluster.backends.retain(|last| *last != gone);
+    cluster.apply(&world);
+    assert_eq!(ask().expect("the other backend answers"), format!("c{other} 10.9.1.11"));
+    cluster.backends.clear();
+    cluster.apply(&world);
+    let error = within(&c[0], || ask_tcp((VIP, 80))).expect_err("no backend");
+    // The refusal is a TCP reset, which also ends a connection whose backend is gone.
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused, "refused at once: {error}");
+    assert_eq!(within(&c[0], || resolve(RESOLVER, "tasks.web", 1)), Some((0, vec![])));
+}
+
+#[test]
+fn a_container_that_moves_is_found_on_its_new_node() {
+    let (world, mut cluster, c) = three();
+    let server = serve(&c[1].netns, 80, "c12");
+    assert!(within(&c[0], || ask_tcp((ip(12), 80))).is_ok());
+    drop(server);
+    world.node(2).networks().remove_sandbox(&c[1].id).expect("remove");
+    cluster.members.insert(12, 3);
+    cluster.apply(&world);
+    let moved = container(&world, 3, 12);
+    let _server = serve(&moved.netns, 80, "moved");
+    assert_eq!(within(&c[0], || ask_tcp((ip(12), 80))).expect("answer"), "moved 10.9.1.11");
+    assert_eq!(within(&c[2], || ask_tcp((ip(12), 80))).expect("answer"), "moved 10.9.1.13");
+}
+
+#[test]
+fn every_node_answers_on_a_published_port_and_the_client_is_seen() {
+    mesh_answers(&[("net/bridge/bridge-nf-call-iptables", "1")]);
+}
+
+#[test]
+fn the_mesh_needs_no_filter_in_bridges_and_bears_strict_source_checks() {
+    mesh_answers(&[("net/bridge/bridge-nf-call-iptables", "0"), ("net/ipv4/conf/all/rp_filter", "1")]);
+}
+
+fn mesh_answers(settings: &[(&str, &str)]) {
+    let (world, mut cluster, c) = three_with(settings);
+    // There are tasks only on nodes 2 and 3.
+    cluster.backends = vec![12, 13];
+    cluster.publish(&[Transport::Tcp, Transport::Udp]);
+    cluster.apply(&world);
+    let _servers = [serve(&c[1].netns, 80, "c12"), serve(&c[2].netns, 80, "c13")];
+    let expected: BTreeSet<String> = [format!("c12 {CLIENT}"), format!("c13 {CLIENT}")].into();
+    for n in 1..=3 {
+        let entry = (node_address(n), 8080);
+        let tcp = collect(&format!("TCP at node {n}"), 2, || inside(&world.client, || ask_tcp(entry)));
+        assert_eq!(tcp, expected);
+        let udp = collect(&format!("UDP at node {n}"), 2, || inside(&world.client, || ask_udp(entry)));
+        assert_eq!(udp, expected);
+    }
+    let expected: BTreeSet<String> = [format!("c12 {CLIENT_6}"), format!("c13 {CLIENT_6}")].into();
+    for n in 1..=3 {
+        let entry = (node_address_6(n), 8080);
+        let tcp = collect(&format!("IPv6 at node {n}"), 2, || inside(&world.client, || ask_tcp(entry)));
+        assert_eq!(tcp, expected);
+        let udp =
+            collect(&format!("UDP of IPv6 at node {n}"), 2, || inside(&world.client, || ask_udp(entry)));
+        assert_eq!(udp, expected);
+        assert!(ruleset(&world.node(n).netns).contains("mesh-entry6"), "the table can be listed");
+    }
+    for n in 1..=3 {
+        for address in [IpAddr::from(Ipv4Addr::LOCALHOST), node_address(n).into(), node_address_6(n).into()] {
+            for _ in 0..8 {
+                let answer = inside(&world.node(n).netns, || ask_tcp((address, 8080)));
+                assert!(answer.is_ok(), "node {n} itself at {address}: {answer:?}");
+            }
+        }
+    }
+    // Any container can be the client, at its own node and at another.
+    for n in 1..=3 {
+        for _ in 0..8 {
+            let answer = within(&c[0], || ask_tcp((node_address(n), 8080)));
+            assert!(answer.is_ok(), "a container of node 1 at node {n}: {answer:?}");
+        }
+    }
+    let local = world.node(1).container(90, "local", "bridge");
+    assert!(within(&local, || ask_tcp((node_address(1), 8080))).is_ok(), "a container of a bridge network");
+}
+
+#[test]
+fn no_container_sends_to_the_port_of_the_tunnels() {
+    let (world, _cluster, c) = three();
+    let _outside = [serve_in(&world.client, 4789, "tunnel"), serve_in(&world.client, 4790, "other")];
+    nft(&world, 1, "add table inet seen; add chain inet seen late { type filter hook input priority 10; }");
+    for port in [4789, 4790] {
+        nft(&world, 1, &format!("add rule inet seen late ip daddr {} udp dport {port} counter", ip(1)));
+    }
+    within(&c[0], || {
+        assert!(ask_udp((CLIENT, 4790)).is_ok());
+        assert!(ask_udp((CLIENT, 4789)).is_err(), "it would have the node's address as its source");
+        let socket = UdpSocket::bind("0.0.0.0:0").expect("bind");
+        for port in [4789, 4790] {
+            socket.send_to(b"hello", (ip(1), port)).expect("send");
+        }
+    });
+    let rules = until("the second datagram has arrived", Duration::from_secs(10), || {
+        Some(ruleset(&world.node(1).netns)).filter(|rules| rules.contains("4790 counter packets 1"))
+    });
+    assert!(rules.contains("4789 counter packets 0"), "{rules}");
+}
+
+#[test]
+fn the_mesh_is_no_way_out_of_an_internal_network() {
+    let (world, mut cluster, c) = three();
+    cluster.backends = vec![12];
+    cluster.publish(&[Transport::Tcp]);
+    cluster.apply(&world);
+    let _server = serve(&c[1].netns, 80, "c12");
+    let node = world.node(1);
+    for (n, name, internal) in [(90, "open", false), (91, "closed", true)] {
+        node.networks()
+            .create(NetworkSpec { name: name.into(), internal, ..NetworkSpec::default() })
+            .expect("create");
+        let sandbox = node.container(n, name, name);
+        let [a, b, c, _] = address(&sandbox).octets();
+        let answer = within(&sandbox, || ask_tcp((Ipv4Addr::new(a, b, c, 1), 8080)));
+        assert_eq!(answer.is_err(), internal, "{name}: {answer:?}");
+    }
+}
+
+#[test]
+fn one_client_port_towards_two_entries_is_answered_by_each() {
+    let (world, mut cluster, c) = three();
+    cluster.backends = vec![13];
+    cluster.publish(&[Transport::Udp]);
+    cluster.apply(&world);
+    let _server = serve(&c[2].netns, 80, "c13");
+    let socket = inside(&world.client, || UdpSocket::bind("0.0.0.0:45000").expect("bind"));
+    socket.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
+    for _ in 0..5 {
+        for n in 1..=3 {
+            socket.send_to(b"?", (node_address(n), 8080)).expect("send");
+            let mut buffer = [0; 64];
+            let (_, from) = socket.recv_from(&mut buffer).expect("an answer");
+            assert_eq!(from.ip(), node_address(n), "the asked node answers");
+        }
+    }
+}
+
+#[test]
+fn the_mesh_follows_its_tasks() {
+    let (world, mut cluster, c) = three();
+    cluster.backends = vec![12];
+    cluster.publish(&[Transport::Tcp, Transport::Udp]);
+    cluster.apply(&world);
+    let _servers = [serve(&c[1].netns, 80, "c12"), serve(&c[2].netns, 80, "c13")];
+    let socket = inside(&world.client, || UdpSocket::bind("0.0.0.0:0").expect("bind"));
+    socket.connect((node_address(1), 8080)).expect("connect");
+    socket.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
+    let ask = || {
+        socket.send(b"?").expect("send");
+        let mut buffer = [0; 64];
+        let len = socket.recv(&mut buffer).expect("an answer");
+        String::from_utf8_lossy(&buffer[..len]).into_owned()
+    };
+    assert_eq!(ask(), format!("c12 {CLIENT}"));
+    cluster.backends = vec![13];
+    cluster.publish(&[Transport::Tcp, Transport::Udp]);
+    cluster.apply(&world);
+    assert_eq!(ask(), format!("c13 {CLIENT}"), "the same UDP socket now reaches the other task");
+    cluster.backends.clear();
+    cluster.publish(&[Transport::Tcp, Transport::Udp]);
+    cluster.apply(&world);
+    let error = inside(&world.client, || ask_tcp((node_address(1), 8080))).expect_err("no task");
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused, "refused at once: {error}");
+    let error = inside(&world.client, || ask_udp((node_address(1), 8080))).expect_err("no task");
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused, "refused at once: {error}");
+    cluster.ports.clear();
+    cluster.apply(&world);
+    assert!(inside(&world.client, || ask_tcp((node_address(1), 8080))).is_err());
+}
+
+#[test]
+fn datagrams_go_on_to_the_same_task_when_the_daemon_restarts() {
+    let (mut world, mut cluster, c) = three();
+    cluster.backends = vec![12, 13];
+    cluster.publish(&[Transport::Udp]);
+    cluster.apply(&world);
+    let _servers = [serve(&c[1].netns, 80, "c12"), serve(&c[2].netns, 80, "c13")];
+    let client = || {
+        let socket = UdpSocket::bind("0.0.0.0:0").expect("bind");
+        socket.connect((node_address(1), 8080)).expect("connect");
+        socket.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
+        socket
+    };
+    let sockets: Vec<_> = (0..16).map(|_| inside(&world.client, client)).collect();
+    let ask = || -> Vec<String> {
+        let answer = |socket: &UdpSocket| {
+            socket.send(b"?").expect("send");
+            let mut buffer = [0; 64];
+            let len = socket.recv(&mut buffer).expect("an answer");
+            String::from_utf8_lossy(&buffer[..len]).into_owned()
+        };
+        sockets.iter().map(answer).collect()
+    };
+    let before = ask();
+    world.nodes[0].open();
+    cluster.apply(&world);
+    // Old connections are deleted in the background, if at all.
+    for _ in 0..20 {
+        assert_eq!(ask(), before);
+    }
+}
+
+#[test]
+fn who_sends_datagrams_before_a_port_is_published_is_heard_later() {
+    let (world, mut cluster, c) = three();
+    cluster.apply(&world);
+    let _server = serve(&c[1].netns, 80, "c12");
+    let socket = inside(&world.client, || UdpSocket::bind("0.0.0.0:0").expect("bind"));
+    socket.connect((node_address(1), 8080)).expect("connect");
+    socket.set_read_timeout(Some(Duration::from_millis(200))).expect("timeout");
+    let ask = || {
+        socket.send(b"?").ok()?;
+        socket.recv(&mut [0; 64]).ok()
+    };
+    assert_eq!(ask(), None, "nobody listens yet");
+    cluster.backends = vec![12];
+    cluster.publish(&[Transport::Udp]);
+    cluster.apply(&world);
+    until("the same socket is answered", Duration::from_secs(5), ask);
+}
+
+#[test]
+fn what_an_entry_node_still_sends_to_a_node_without_tasks_is_served_elsewhere() {
+    let (world, mut cluster, c) = three();
+    cluster.backends = vec![12];
+    cluster.publish(&[Transport::Tcp, Transport::Udp]);
+    cluster.apply(&world);
+    // The task on node 2 is told to stop, and one on node 3 takes over. Node 1 does not know it yet.
+    let told = |cluster: &mut Cluster, serving: &[u8], leaving: &[u8]| {
+        cluster.backends = serving.to_vec();
+        cluster.publish(&[Transport::Tcp, Transport::Udp]);
+        for port in &mut cluster.ports {
+            let task = |last: &u8| IngressTask {
+                node: Cluster::node_id(cluster.members[last]),
+                addresses: ips(*last),
+            };
+            port.leaving = leaving.iter().map(task).collect();
+        }
+        for n in 2..=3 {
+            world.node(n).networks().apply_overlay(cluster.state(n)).expect("apply");
+        }
+    };
+    let entry = (node_address(1), 8080);
+    let ask = || inside(&world.client, || (ask_tcp(entry), ask_udp(entry)));
+    {
+        let _server = serve(&c[2].netns, 80, "c13");
+        told(&mut cluster, &[13], &[12]);
+        world.node(2).networks().close_in_mesh(&ips(12)).expect("closed");
+        for _ in 0..10 {
+            let (tcp, udp) = ask();
+            assert_eq!(tcp.expect("TCP"), format!("c13 {CLIENT}"));
+            assert_eq!(udp.expect("UDP"), format!("c13 {CLIENT}"));
+        }
+    }
+    // No task has taken over yet. The old one still runs, and answers.
+    {
+        let _server = serve(&c[1].netns, 80, "c12");
+        told(&mut cluster, &[], &[12]);
+        let (tcp, udp) = ask();
+        assert_eq!(tcp.expect("TCP"), format!("c12 {CLIENT}"));
+        assert_eq!(udp.expect("UDP"), format!("c12 {CLIENT}"));
+    }
+    // There is no task at all. The request is refused at once, from the address that it was sent to.
+    told(&mut cluster, &[], &[]);
+    let (tcp, udp) = ask();
+    for error in [tcp.expect_err("TCP"), udp.expect_err("UDP")] {
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused, "{error}");
+    }
+}
+
+#[test]
+fn nodes_that_disagree_about_a_task_pass_nothing_in_a_circle() {
+    let (world, mut cluster, c) = three();
+    let _servers = [serve(&c[1].netns, 80, "c12"), serve(&c[2].netns, 80, "c13")];
+    cluster.backends = vec![12];
+    cluster.publish(&[Transport::Tcp]);
+    cluster.apply(&world);
+    // A task on node 3 takes over from the one on node 2. Node 3 itself is the last to learn it.
+    cluster.backends = vec![13];
+    cluster.publish(&[Transport::Tcp]);
+    cluster.ports[0].leaving = vec![IngressTask { node: Cluster::node_id(2), addresses: ips(12) }];
+    let all_answer = |task: &str| {
+        for n in 1..=3 {
+            let answer = inside(&world.client, || ask_tcp((node_address(n), 8080)));
+            assert_eq!(answer.expect("an answer"), format!("{task} {CLIENT}"), "at node {n}");
+        }
+    };
+    for n in 1..=2 {
+        world.node(n).networks().apply_overlay(cluster.state(n)).expect("apply");
+    }
+    all_answer("c12");
+    cluster.apply(&world);
+    all_answer("c13");
+}
+
+#[test]
+fn cluster_networks_survive_the_daemon() {
+    let (mut world, mut cluster, c) = three();
+    cluster.backends = vec![12, 13];
+    cluster.publish(&[Transport::Tcp]);
+    cluster.apply(&world);
+    let _servers = [serve(&c[1].netns, 80, "c12"), serve(&c[2].netns, 80, "c13")];
+    let config = world.node(1).config();
+    drop(world.nodes[0].networks.take());
+    let all_works = |world: &World| {
+        collect("VIP", 2, || within(&c[0], || ask_tcp((VIP, 80))));
+        collect("mesh", 2, || inside(&world.client, || ask_tcp((node_address(1), 8080))));
+        assert_eq!(within(&c[0], || resolve(RESOLVER, "web", 1)), Some((0, vec![VIP.octets().to_vec()])));
+    };
+    all_works(&world);
+    let before = ruleset(&world.node(1).netns);
+    world.nodes[0].open_with(config);
+    all_works(&world);
+    assert_eq!(ruleset(&world.node(1).netns), before, "the same table is written again");
+    // Applying the same state again changes nothing.
+    cluster.apply(&world);
+    all_works(&world);
+}
+
+#[test]
+fn a_node_starts_again_with_the_last_of_its_changes() {
+    let (mut world, mut cluster, c) = three();
+    for backends in [vec![12], vec![12, 13], vec![13]] {
+        cluster.backends = backends;
+        cluster.apply(&world);
+    }
+    let _servers = [serve(&c[1].netns, 80, "c12"), serve(&c[2].netns, 80, "c13")];
+    let config = world.node(1).config();
+    drop(world.nodes[0].networks.take());
+    world.nodes[0].open_with(config);
+    for _ in 0..10 {
+        assert_eq!(within(&c[0], || ask_tcp((VIP, 80))).expect("answer"), "c13 10.9.1.11");
+    }
+}
+
+#[test]
+fn a_tunnel_that_somebody_deleted_is_made_again_after_the_next_change() {
+    let (world, mut cluster, c) = three();
+    let _server = serve(&c[1].netns, 80, "c12");
+    let mut socket = inside(&world.node(1).netns, Socket::route).expect("socket");
+    socket.delete_links(&["gvx4097".to_owned()]).expect("delete");
+    cluster.backends = vec![12];
+    cluster.apply(&world);
+    until("the tunnel carries packets", Duration::from_secs(30), || {
+        within(&c[0], || ask_tcp((ip(12), 80))).ok()
+    });
+}
+
+#[test]
+fn leaving_the_cluster_takes_all_of_it_away() {
+    let (world, mut cluster, c) = three();
+    cluster.backends = vec![12];
+    cluster.publish(&[Transport::Tcp]);
+    cluster.apply(&world);
+    let networks = world.node(1).networks();
+    networks.remove_sandbox(&c[0].id).expect("remove");
+    networks.leave_overlay().expect("leave");
+    let netns: &NetNs = &world.node(1).netns;
+    let mut socket = inside(netns, Socket::route).expect("socket");
+    let ours: Vec<String> = socket
+        .links()
+        .expect("links")
+        .into_iter()
+        .map(|link| link.name)
+        .filter(|n| n.starts_with("gov") || n.starts_with("gvx") || n == "gmesh")
+        .collect();
+    assert!(ours.is_empty(), "{ours:?}");
+    assert!(socket.mark_rules().expect("rules").is_empty());
+    assert!(socket.routes().expect("routes").iter().all(|route| route.table & 0xffff_0000 == 0));
+    assert!(!ruleset(netns).contains("8080"));
+}
+
+#[test]
+fn a_container_of_an_overlay_publishes_ports_and_joins_a_bridge() {
+    let (world, mut cluster, _c) = three();
+    cluster.members.insert(20, 1);
+    cluster.apply(&world);
+    let node = world.node(1);
+    let overlay = Attachment { network: NETWORK.into(), addresses: ips(20), ..Attachment::default() };
+    let spec = SandboxSpec {
+        id: id(20),
+        name: "c20".into(),
+        networks: vec![overlay],
+        publish: vec![gantry_network::PortSpec {
+            host_ip: None,
+            host_ports: (9090, 9090),
+            container_port: 80,
+            protocol: Transport::Tcp,
+        }],
+        ..SandboxSpec::default()
+    };
+    let sandbox = node.networks().create_sandbox(spec).expect("create");
+    let _server = serve(&sandbox.netns, 80, "c20");
+    assert_eq!(
+        inside(&world.client, || ask_tcp((node.address, 9090))).expect("published"),
+        format!("c20 {CLIENT}")
+    );
+    let bridge = Attachment { network: "bridge".into(), ..Attachment::default() };
+    let endpoint = node.networks().connect(&sandbox.id, &bridge).expect("connect");
+    assert_eq!(endpoint.interface, "eth1");
+    // The network "bridge" comes before "my" by name, so it gives the default route. The published port must
+    // still work.
+    let _outside = serve_in(&world.client, 80, "outside");
+    assert!(within(&sandbox, || ask_tcp((CLIENT, 80))).is_ok());
+    assert_eq!(
+        inside(&world.client, || ask_tcp((node.address, 9090))).expect("published"),
+        format!("c20 {CLIENT}")
+    );
+    let error = node.networks().create_sandbox(SandboxSpec {
+        id: id(21),
+        name: "twin".into(),
+        networks: vec![Attachment { network: "my".into(), addresses: ips(20), ..Attachment::default() }],
+        ..SandboxSpec::default()
+    });
+    assert!(error.expect_err("taken").to_string().contains("Address already in use"));
+}
+
+#[test]
+fn a_task_in_two_networks_answers_the_mesh_on_either() {
+    let (world, mut cluster, c) = three_with(&[("net/ipv4/conf/all/rp_filter", "1")]);
+    cluster.backends = vec![12];
+    cluster.publish(&[Transport::Tcp]);
+    cluster.apply(&world);
+    // The container's default route now leads through another bridge than the one on which requests from the
+    // mesh arrive.
+    let bridge = Attachment { network: "bridge".into(), priority: 10, ..Attachment::default() };
+    world.node(2).networks().connect(&c[1].id, &bridge).expect("connect");
+    let _server = serve(&c[1].netns, 80, "c12");
+    for n in 1..=3 {
+        let answer = inside(&world.client, || ask_tcp((node_address(n), 8080))).expect("answer");
+        assert_eq!(answer, format!("c12 {CLIENT}"), "entry {n}");
+    }
+}
+
+#[test]
+fn nobody_is_refused_while_the_number_of_tasks_changes() {
+    let world = World::open(1);
+    let mut cluster = Cluster::new(1);
+    cluster.members = [(11, 1), (12, 1)].into();
+    let mut scale = |backends: &[u8]| {
+        cluster.backends = backends.to_vec();
+        cluster.publish(&[Transport::Udp]);
+        cluster.apply(&world);
+    };
+    scale(&[11]);
+    // The kernel does not remember a datagram that is dropped, so each one is translated anew.
+    nft(&world, 1, "add rule inet gantry gantry-user udp dport 80 drop");
+    let client = inside(&world.client, || UdpSocket::bind("0.0.0.0:0")).expect("bind");
+    client.connect((node_address(1), 8080)).expect("connect");
+    std::thread::scope(|scope| {
+        let scaling = scope.spawn(|| {
+            for _ in 0..150 {
+                scale(&[11, 12]);
+                scale(&[12]);
+            }
+        });
+        while !scaling.is_finished() {
+            client.send(b"?").expect("the port has a task all the time");
+        }
+    });
+}

@@ -1,0 +1,97 @@
+//! The registry on S3 with the faults of S3, as a cache, and with replicas.
+
+mod cache;
+mod faults;
+mod replication;
+mod sharing;
+mod uploads;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::support::s3::TestBucket;
+use crate::support::{self, Answer, Server};
+use gantry_images::oci::OCI_MANIFEST;
+use gantry_model::digest::Digest;
+use gantry_registry::problem::Problem;
+use gantry_registry::{Collected, Options, Retention, Setup};
+use serde_json::json;
+
+/// The size of the parts of uploads.
+const PART: usize = 5 << 20;
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// A registry on a new bucket, with these parameters in its address. Blobs pass through it.
+async fn on_bucket(parameters: &str) -> (Server, Arc<TestBucket>) {
+    let bucket = Arc::new(TestBucket::new().await);
+    (Server::open(at(&bucket, parameters)).await.expect("a registry"), bucket)
+}
+
+fn at(bucket: &TestBucket, parameters: &str) -> Setup {
+    let options = Options { redirect: false, ..Options::default() };
+    Setup { options, bucket: Some(bucket.address(parameters)), ..Setup::default() }
+}
+
+/// A manifest over a layer.
+fn manifest(layer: &[u8]) -> Vec<u8> {
+    let blob = |kind: &str, content: &[u8]| json!({"mediaType": format!("application/vnd.oci.image.{kind}"), "digest": Digest::of(content), "size": content.len()});
+    let (config, layer) = (blob("config.v1+json", b"{}"), blob("layer.v1.tar", layer));
+    json!({"schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": config, "layers": [layer]})
+        .to_string()
+        .into()
+}
+
+impl Server {
+    /// Pushes an image of one layer.
+    async fn push(&self, name: &str, tag: &str, layer: &[u8]) -> Digest {
+        self.put_blob(name, b"{}").await;
+        self.put_blob(name, layer).await;
+        self.put_manifest(name, tag, OCI_MANIFEST, &manifest(layer)).await
+    }
+
+    async fn put_manifest(&self, name: &str, selector: &str, kind: &str, text: &[u8]) -> Digest {
+        let answer = self
+            .send("PUT", &format!("/v2/{name}/manifests/{selector}"), &[("Content-Type", kind)], text)
+            .await;
+        assert_eq!(answer.status, 201, "{}", answer.message());
+        Digest::of(text)
+    }
+
+    async fn get(&self, path: &str) -> Answer {
+        self.send("GET", &format!("/v2/{path}"), &[], b"").await
+    }
+
+    async fn delete(&self, path: &str) {
+        assert_eq!(self.send("DELETE", &format!("/v2/{path}"), &[], b"").await.status, 202);
+    }
+
+    /// Fails unless the tag or digest leads to the whole image of this layer.
+    async fn pull(&self, name: &str, selector: &str, layer: &[u8]) {
+        let found = self.get(&format!("{name}/manifests/{selector}")).await;
+        assert!(found.body == manifest(layer), "{name}:{selector}: {}", String::from_utf8_lossy(&found.body));
+        for content in [&b"{}"[..], layer] {
+            let blob = self.get(&format!("{name}/blobs/{}", Digest::of(content))).await;
+            assert!(blob.body == content, "a blob of {name}:{selector}: {} {}", blob.status, blob.message());
+        }
+    }
+
+    /// The address of a new upload.
+    async fn begin(&self, name: &str) -> String {
+        self.send("POST", &format!("/v2/{name}/blobs/uploads/"), &[], b"").await.header("Location").to_owned()
+    }
+
+    /// Collects all that has no tag.
+    async fn collect(&self, grace: Duration) -> Result<Collected, Problem> {
+        let registry = Arc::clone(&self.registry);
+        let collect = move || registry.collect_by(grace, Some(Retention::default()));
+        tokio::task::spawn_blocking(collect).await.expect("task")
+    }
+}
+
+async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !condition().await {
+        assert!(Instant::now() < deadline, "it did not come about that {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}

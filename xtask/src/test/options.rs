@@ -1,0 +1,158 @@
+//! The command line of `cargo xtask test`, and its translation to nextest's.
+
+use super::results::Listed;
+use crate::Outcome;
+
+/// A fixed set of tests.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Tier {
+    /// The unit tests, which do not need root.
+    Unit,
+    /// Everything except system tests with the tag `[full]`.
+    #[default]
+    Default,
+    /// Everything.
+    Full,
+}
+
+/// Selects tests within a tier.
+#[derive(Debug, PartialEq, Eq)]
+enum Filter {
+    /// The system tests named `AREA::…`, and the tests of the crate `gantry-AREA`.
+    Area(String),
+    /// The tests whose name contains this text.
+    Contains(String),
+    /// The tests with this name.
+    Exact(String),
+}
+
+impl Filter {
+    fn matches(&self, test: &Listed) -> bool {
+        match self {
+            Self::Area(area) if test.package == "acceptance" => test.name.starts_with(&format!("{area}::")),
+            Self::Area(area) => test.package == format!("gantry-{area}"),
+            Self::Contains(text) => test.name.contains(text),
+            Self::Exact(name) => test.name == *name,
+        }
+    }
+
+    /// The equivalent of [`Filter::matches`] in nextest's filterset language.
+    fn expression(&self) -> String {
+        let escape = |text: &str| text.replace('\\', r"\\").replace(')', r"\)").replace(',', r"\,");
+        match self {
+            // nextest rejects a matcher for packages that matches none, hence the alternative with xtask.
+            Self::Area(area) => format!(
+                "(package(=acceptance) & test(/^{area}::/)) | (package(/^(gantry-{area}|xtask)$/) - package(=xtask))"
+            ),
+            Self::Contains(text) => format!("test(~{})", escape(text)),
+            Self::Exact(name) => format!("test(={})", escape(name)),
+        }
+    }
+}
+
+/// The parsed arguments.
+#[derive(Debug, Default)]
+pub struct Options {
+    pub tier: Tier,
+    /// A test runs if any of these matches, or if there are none.
+    filters: Vec<Filter>,
+    /// `INDEX/COUNT`, counted from 1.
+    shard: Option<String>,
+    /// What follows `--`.
+    pub nextest_args: Vec<String>,
+}
+
+impl Options {
+    /// Fails on an unknown flag or a missing value.
+    pub fn parse(args: &[String]) -> Result<Self, String> {
+        let (mut options, mut args) = (Self::default(), args.iter().cloned());
+        while let Some(arg) = args.next() {
+            let mut value = || args.next().ok_or(format!("{arg} needs a value"));
+            match arg.as_str() {
+                "--unit" => options.tier = Tier::Unit,
+                "--full" => options.tier = Tier::Full,
+                "--area" => options.filters.push(Filter::Area(value()?)),
+                "--exact" => options.filters.push(Filter::Exact(value()?)),
+                "--shard" => options.shard = Some(value()?),
+                "--" => options.nextest_args = args.by_ref().collect(),
+                flag if flag.starts_with('-') => {
+                    return Err(format!("unknown flag {flag}; see `cargo xtask help`"));
+                }
+                _ => options.filters.push(Filter::Contains(arg)),
+            }
+        }
+        Ok(options)
+    }
+
+    /// The name of the tier's profile in `.config/nextest.toml`.
+    pub fn profile(&self) -> &'static str {
+        if self.tier == Tier::Full { "full" } else { "default" }
+    }
+
+    /// The arguments with which nextest selects the tests.
+    pub fn selection(&self) -> Vec<String> {
+        let kinds = if self.tier == Tier::Unit { "kind(lib) | kind(bin)" } else { "all()" };
+        let names: Vec<String> = self.filters.iter().map(Filter::expression).collect();
+        let names = if names.is_empty() { "all()".to_owned() } else { names.join(" | ") };
+        let shard = self.shard.iter().map(|shard| format!("--partition=hash:{shard}"));
+        shard.chain([format!("--filterset=({kinds}) & ({names})")]).collect()
+    }
+
+    /// Fails if one of the filters matches no test, so that a typo cannot go unnoticed beside another filter.
+    pub fn check_matches(&self, listed: &[Listed]) -> Outcome {
+        let unmatched = self.filters.iter().find(|filter| !listed.iter().any(|test| filter.matches(test)));
+        let Some(Filter::Area(text) | Filter::Contains(text) | Filter::Exact(text)) = unmatched else {
+            return Ok(());
+        };
+        let hint = if self.tier == Tier::Full { "" } else { " in this tier; --full has more tests" };
+        Err(format!("{text:?} matches no test{hint}"))
+    }
+
+    /// The shell command that runs just this test.
+    pub fn repeat_command(&self, name: &str) -> String {
+        let tier = match self.tier {
+            Tier::Unit => " --unit",
+            _ if name.contains("[full]") => " --full",
+            _ => "",
+        };
+        format!("cargo xtask test{tier} --exact '{}'", name.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(args: &[&str]) -> Result<Options, String> {
+        Options::parse(&args.iter().map(|&arg| arg.to_owned()).collect::<Vec<_>>())
+    }
+
+    fn listed(package: &str, name: &str) -> Listed {
+        Listed { package: package.to_owned(), name: name.to_owned(), skipped: false, in_shard: true }
+    }
+
+    #[test]
+    fn each_filter_must_match_a_test() {
+        let tests = [listed("acceptance", "cluster::nodes join"), listed("gantry-planner", "jobs::retries")];
+        let check = |args: &[&str]| parse(args).unwrap().check_matches(&tests);
+        assert_eq!(check(&["--area", "cluster", "--area", "planner", "join"]), Ok(()));
+        assert!(check(&["join", "jion"]).unwrap_err().contains("\"jion\" matches no test"));
+        assert!(check(&["--area", "jobs"]).is_err(), "a module of a crate is not an area");
+        assert!(check(&["--exact", "cluster::nodes"]).is_err());
+    }
+
+    #[test]
+    fn names_are_escaped_for_nextest_and_for_the_shell() {
+        let options = parse(&["--shard", "1/2", "--exact", "a::b (c), d"]).unwrap();
+        let expected = ["--partition=hash:1/2", r"--filterset=(all()) & (test(=a::b (c\)\, d))"];
+        assert_eq!(options.selection(), expected);
+        let command = options.repeat_command("a::it can't [full]");
+        assert_eq!(command, r"cargo xtask test --full --exact 'a::it can'\''t [full]'");
+    }
+
+    #[test]
+    fn unknown_flags_and_missing_values_are_errors() {
+        assert!(parse(&["--acceptance"]).unwrap_err().contains("unknown flag --acceptance"));
+        assert_eq!(parse(&["--area"]).unwrap_err(), "--area needs a value");
+    }
+}
