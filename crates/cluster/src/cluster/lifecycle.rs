@@ -521,13 +521,25 @@ pub(super) fn first_identity(
     NodeIdentity::new(authority.root_pem.clone(), certificate, key_pem).map_err(failed)
 }
 
-/// Waits until this node has a session with the leader and, if it is a manager, is a member of Raft.
+/// Waits until this node has a session with the leader and, if it is a manager, is a member of Raft and is listed
+/// as a manager.
 pub(super) async fn wait_joined(node: &Node) -> Result<()> {
     let mut link = node.agent().link();
     let joined = async {
         link.wait_for(|link| *link == Link::Up).await.ok();
         while node.manager().is_some() && !node.is_member() {
             tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        // The leader still completes the node's record. A `node update` that read it before would be out of sequence.
+        if let Some(manager) = node.manager() {
+            let mut applied = manager.store.watch();
+            let is_incomplete = || {
+                let state = manager.store.read();
+                state
+                    .node(manager.store.id())
+                    .is_some_and(|own| own.index == 0 || own.manager_status.is_none())
+            };
+            while is_incomplete() && applied.changed().await.is_ok() {}
         }
     };
     if within(JOIN, joined).await {

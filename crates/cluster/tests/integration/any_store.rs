@@ -33,6 +33,7 @@ macro_rules! on_both_stores {
 
 on_both_stores!(
     only_the_right_token_lets_a_node_in,
+    a_managers_record_is_complete_when_init_and_join_return,
     nodes_may_know_each_other_by_ipv6,
     any_manager_answers_and_tasks_spread_over_all_nodes,
     logs_go_on_when_a_daemon_restarts_and_when_the_leader_changes,
@@ -272,6 +273,16 @@ async fn unreadable_settings_are_named_and_the_node_can_leave(store: Store) {
     one.start().await;
     one.cluster.leave(true).await.expect("leave");
     assert_eq!(one.cluster.info().local_node_state, LocalNodeState::Inactive);
+}
+
+async fn a_managers_record_is_complete_when_init_and_join_return(store: Store) {
+    let assert_complete = async |machine: &Machine| {
+        let node = machine.cluster.node(machine.id().as_str()).await.expect("inspect");
+        assert!(node.index != 0 && node.manager_status.is_some(), "{node:?}");
+    };
+    let one = Machine::init("one", store).await;
+    assert_complete(&one).await;
+    assert_complete(&Machine::manager("two", &one).await).await;
 }
 
 async fn a_node_that_is_back_within_its_grace_keeps_its_tasks(store: Store) {
