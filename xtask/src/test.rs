@@ -2,6 +2,7 @@
 //!
 //! Timeouts, parallelism and the tiers are defined in `.config/nextest.toml`.
 
+pub mod host;
 mod options;
 mod results;
 
@@ -27,13 +28,22 @@ pub fn run_all(args: &[String]) -> Outcome {
         built = Some(build::all(Profile::Dev)?);
     }
 
-    let mut list = nextest("list", &options)?;
+    let mut list = nextest("list", &options, &[])?;
     list.args(["--run-ignored", "all", "--message-format", "json"]).stderr(Stdio::inherit());
-    let listed = results::parse_list(&printed(&mut list)?)?;
+    let mut listed = results::parse_list(&printed(&mut list)?)?;
     options.check_matches(&listed)?;
+    let mounts =
+        std::fs::read_to_string("/proc/self/mounts").map_err(|e| format!("read /proc/self/mounts: {e}"))?;
+    let unmet = host::unmet(&mounts);
+    for test in &mut listed {
+        if let Some(need) = unmet.iter().find(|need| test.name.ends_with(need.suffix)) {
+            test.name = format!("{} [skipped: {}]", test.name, need.reason);
+            test.skipped = true;
+        }
+    }
     let selected: Vec<&Listed> = listed.iter().filter(|test| test.in_shard).collect();
 
-    let mut command = nextest("run", &options)?;
+    let mut command = nextest("run", &options, &unmet)?;
     let artifacts = build::target().join("test-artifacts");
     tree::Tree::fresh(artifacts.clone())?;
     command.env("GANTRY_ARTIFACTS", artifacts).args(&options.nextest_args);
@@ -70,9 +80,9 @@ pub fn run_all(args: &[String]) -> Outcome {
 
 /// Always selects the whole workspace. Cargo unifies features over the selected packages, so any other selection
 /// would compile the dependencies again.
-fn nextest(subcommand: &str, options: &Options) -> Result<Command, String> {
+fn nextest(subcommand: &str, options: &Options, unmet: &[&host::Requirement]) -> Result<Command, String> {
     let mut command = tools::NEXTEST.command()?;
     command.args([subcommand, "--workspace", "--tests", "--profile", options.profile()]);
-    command.args(options.selection());
+    command.args(options.selection(unmet.iter().map(|need| need.suffix)));
     Ok(command)
 }

@@ -89,13 +89,14 @@ impl Options {
         if self.tier == Tier::Full { "full" } else { "default" }
     }
 
-    /// The arguments with which nextest selects the tests.
-    pub fn selection(&self) -> Vec<String> {
+    /// The arguments with which nextest selects the tests, except those whose names end with one of `skipped`.
+    pub fn selection<'a>(&self, skipped: impl IntoIterator<Item = &'a str>) -> Vec<String> {
         let kinds = if self.tier == Tier::Unit { "kind(lib) | kind(bin)" } else { "all()" };
         let names: Vec<String> = self.filters.iter().map(Filter::expression).collect();
         let names = if names.is_empty() { "all()".to_owned() } else { names.join(" | ") };
         let shard = self.shard.iter().map(|shard| format!("--partition=hash:{shard}"));
-        shard.chain([format!("--filterset=({kinds}) & ({names})")]).collect()
+        let skipped: String = skipped.into_iter().map(|suffix| format!(" - test(/{suffix}$/)")).collect();
+        shard.chain([format!("--filterset=({kinds}) & ({names}){skipped}")]).collect()
     }
 
     /// Fails if one of the filters matches no test, so that a typo cannot go unnoticed beside another filter.
@@ -144,8 +145,9 @@ mod tests {
     #[test]
     fn names_are_escaped_for_nextest_and_for_the_shell() {
         let options = parse(&["--shard", "1/2", "--exact", "a::b (c), d"]).unwrap();
-        let expected = ["--partition=hash:1/2", r"--filterset=(all()) & (test(=a::b (c\)\, d))"];
-        assert_eq!(options.selection(), expected);
+        let expected =
+            ["--partition=hash:1/2", r"--filterset=(all()) & (test(=a::b (c\)\, d)) - test(/_x$/)"];
+        assert_eq!(options.selection(["_x"]), expected);
         let command = options.repeat_command("a::it can't [full]");
         assert_eq!(command, r"cargo xtask test --full --exact 'a::it can'\''t [full]'");
     }

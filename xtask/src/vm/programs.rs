@@ -31,10 +31,9 @@ pub const OCI: &str = "/tests/oci";
 /// The names of `vm-guest` in that directory. Each name selects a different list of checks.
 const LISTS: [&str; 4] = ["guest", "selinux", "checkpoint", "systemd"];
 
-/// Modules of the runtime's tests that run only on the host. They need its programs or its cgroup layout.
+/// Modules of the runtime's tests that run only on the host. They need its programs.
 pub const HOST_ONLY: &[&str] = &[
     "attacks::",
-    "cgroups::",
     "checkpoint::",
     "interrupted::",
     "mutations::",
@@ -48,13 +47,8 @@ pub const HOST_ONLY: &[&str] = &[
 ];
 
 /// Tests of the runtime's crate that cannot run in a guest, each with the reason.
-pub const SKIPPED: [(&str, &str); 13] = [
-    ("a_process_can_be_put_into_a_group_below_the_containers", V1),
-    ("a_paused_container_takes_a_process_only_when_asked_and_runs_it_later", V1),
-    ("a_cgroup_that_was_left_is_made_anew_and_one_in_use_is_refused", V1),
-    ("limits_are_in_force", V1),
-    ("cgroups_of_v1_show_each_hierarchy_at_the_containers_own_group", V1),
-    ("a_container_in_the_hosts_pid_namespace_is_killed_whole", V1),
+pub const SKIPPED: [(&str, &str); 8] = [
+    (crate::test::host::CGROUP_V1, "the guest has only cgroup v2"),
     ("runc_", "the guest has no runc"),
     ("the_reaper_passes_codes_and_signals_on", "needs bash"),
     ("every_kind_is_joined_by_its_path", UNSHARE),
@@ -64,7 +58,6 @@ pub const SKIPPED: [(&str, &str); 13] = [
     ("an_id_mapped_overlay_root", TMPFS),
 ];
 
-const V1: &str = "reads files of version 1; vm-guest has its like for version 2";
 const UNSHARE: &str = "needs options of util-linux's unshare that busybox has not";
 const TMPFS: &str = "Linux maps ids on tmpfs since 6.3 only; vm-guest does it on ext4";
 

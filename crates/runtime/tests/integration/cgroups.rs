@@ -53,7 +53,7 @@ fn has_no_soft_limits(sandbox: &Sandbox) -> bool {
 }
 
 #[test]
-fn memory_cpu_and_pids_arrive_in_the_files_of_v1() {
+fn memory_cpu_and_pids_limits_are_written_on_cgroup_v1() {
     let sandbox = running(
         r#"{"memory":{"limit":67108864,"reservation":33554432,"swap":134217728,"swappiness":10,"kernel":1,
               "kernelTCP":8388608,"disableOOMKiller":true,"useHierarchy":true},
@@ -77,7 +77,7 @@ fn memory_cpu_and_pids_arrive_in_the_files_of_v1() {
 }
 
 #[test]
-fn an_idle_group_and_throttled_devices_arrive_too() {
+fn an_idle_group_and_throttled_devices_arrive_too_on_cgroup_v1() {
     // The disk of the root file system, or any other: the test needs an existing device.
     let device = fs::read_dir("/sys/block").unwrap().flatten().find_map(|entry| {
         fs::read_to_string(entry.path().join("dev")).ok().map(|text| text.trim().to_owned())
@@ -98,7 +98,7 @@ fn an_idle_group_and_throttled_devices_arrive_too() {
 }
 
 #[test]
-fn controllers_that_only_the_unified_hierarchy_has_are_used_there() {
+fn controllers_that_only_the_unified_hierarchy_has_are_used_there_on_cgroup_v1() {
     let resources =
         r#"{"hugepageLimits":[{"pageSize":"2MB","limit":4194304}],"unified":{"hugetlb.1GB.max":"0"}}"#;
     let offered = fs::read_to_string("/sys/fs/cgroup/unified/cgroup.controllers").unwrap_or_default();
@@ -118,7 +118,7 @@ fn controllers_that_only_the_unified_hierarchy_has_are_used_there() {
 }
 
 #[test]
-fn what_cannot_be_limited_here_is_refused_with_a_reason_and_leaves_nothing() {
+fn what_cannot_be_limited_here_is_refused_with_a_reason_and_leaves_nothing_on_cgroup_v1() {
     for (resources, words) in [
         (r#"{"unified":{"memory.max":"1"}}"#, "memory.max needs the controller memory on cgroup v2"),
         (r#"{"unified":{"../../x":"1"}}"#, "is no name of a cgroup file"),
@@ -137,7 +137,7 @@ fn what_cannot_be_limited_here_is_refused_with_a_reason_and_leaves_nothing() {
 }
 
 #[test]
-fn a_limit_that_the_kernel_has_no_file_for_is_told() {
+fn a_limit_that_the_kernel_has_no_file_for_is_told_on_cgroup_v1() {
     let sandbox = limited(r#"{"blockIO":{"leafWeight":300}}"#);
     let output = sandbox.create();
     assert!(output.status.success());
@@ -150,7 +150,7 @@ fn a_limit_that_the_kernel_has_no_file_for_is_told() {
 }
 
 #[test]
-fn update_changes_what_is_asked_and_keeps_the_rest() {
+fn update_changes_what_is_asked_and_keeps_the_rest_on_cgroup_v1() {
     let sandbox = running(r#"{"memory":{"limit":67108864},"pids":{"limit":50}}"#);
     let update = |args: &[&str]| {
         let mut all = vec!["update"];
@@ -187,7 +187,7 @@ fn update_changes_what_is_asked_and_keeps_the_rest() {
 }
 
 #[test]
-fn a_rule_for_a_part_of_all_devices_allows_no_more_than_that() {
+fn a_rule_for_a_part_of_all_devices_allows_no_more_than_that_on_cgroup_v1() {
     let mut sandbox =
         limited(r#"{"devices":[{"allow":false,"access":"rwm"},{"allow":true,"type":"a","access":"r"}]}"#);
     sandbox.process().args =
@@ -199,7 +199,7 @@ fn a_rule_for_a_part_of_all_devices_allows_no_more_than_that() {
 }
 
 #[test]
-fn groups_that_the_container_left_below_its_own_go_with_it() {
+fn groups_that_the_container_left_below_its_own_go_with_it_on_cgroup_v1() {
     let sandbox = running("{}");
     for controller in ["pids", "memory", "unified"] {
         let nested = folder(&sandbox, controller);
@@ -212,7 +212,7 @@ fn groups_that_the_container_left_below_its_own_go_with_it() {
 }
 
 #[test]
-fn memory_kills_are_told_when_they_happen() {
+fn memory_kills_are_told_when_they_happen_on_cgroup_v1() {
     let sandbox = running(r#"{"memory":{"limit":16777216,"swap":16777216}}"#);
     let mut events = sandbox
         .command(&["events", "--interval", "1h", &sandbox.id])
@@ -246,13 +246,10 @@ fn memory_kills_are_told_when_they_happen() {
 }
 
 #[test]
-fn cache_and_bandwidth_are_refused_where_there_is_no_resctrl() {
+fn cache_and_bandwidth_limits_are_refused_without_resctrl() {
     let mut sandbox = limited("{}");
     sandbox.linux().intel_rdt =
         Some(gantry_runtime::oci::IntelRdt { l3_cache_schema: Some("L3:0=f".into()), ..Default::default() });
-    if fs::read_to_string("/proc/self/mountinfo").unwrap().contains(" - resctrl ") {
-        return;
-    }
     let output = sandbox.run();
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stderr).contains("needs resctrl"), "{}", text(&output.stderr));
@@ -260,15 +257,12 @@ fn cache_and_bandwidth_are_refused_where_there_is_no_resctrl() {
 }
 
 #[test]
-fn a_parent_that_another_runtime_is_just_making_gets_its_cpus_too() {
+fn a_parent_that_another_runtime_is_just_making_gets_its_cpus_too_on_cgroup_v1() {
     // The state between mkdir(2) and the first write: a v1 cpuset without CPUs accepts no process, and those
     // below it do not either.
     let mut sandbox = Sandbox::script("true");
     let name = format!("{}-parent", sandbox.id);
     let parent = Path::new("/sys/fs/cgroup/cpuset").join(&name);
-    if !parent.parent().unwrap().join("cpuset.cpus").exists() {
-        return; // v2 only: there a new group has its parent's CPUs.
-    }
     fs::create_dir(&parent).unwrap();
     sandbox.linux().cgroups_path = Some(format!("/{name}/{}", sandbox.id));
     let output = sandbox.run();
@@ -279,7 +273,7 @@ fn a_parent_that_another_runtime_is_just_making_gets_its_cpus_too() {
 }
 
 #[test]
-fn a_parent_that_somebody_removes_meanwhile_is_made_again() {
+fn a_parent_that_somebody_removes_meanwhile_is_made_again_on_cgroup_v1() {
     let mut sandbox = Sandbox::script("true");
     let name = format!("{}-parent", sandbox.id);
     sandbox.linux().cgroups_path = Some(format!("/{name}/{}", sandbox.id));

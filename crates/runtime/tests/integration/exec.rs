@@ -55,7 +55,7 @@ fn errors_of_exec_have_runcs_code_and_those_of_programs_docker_s() {
 }
 
 #[test]
-fn a_process_can_be_put_into_a_group_below_the_containers() {
+fn a_process_can_be_put_into_a_group_below_the_containers_on_cgroup_v1() {
     let sandbox = running("exec sleep 1000");
     let group = format!("/sys/fs/cgroup/pids/gantry-test/{}/below", sandbox.id);
     let missing = sandbox.output(&["exec", "--cgroup", "pids:below", &sandbox.id, "/bin/true"]);
@@ -72,7 +72,7 @@ fn a_process_can_be_put_into_a_group_below_the_containers() {
 }
 
 #[test]
-fn a_paused_container_takes_a_process_only_when_asked_and_runs_it_later() {
+fn a_paused_container_takes_a_process_only_when_asked_and_runs_it_later_on_cgroup_v1() {
     let sandbox = running("exec sleep 1000");
     assert!(sandbox.output(&["pause", &sandbox.id]).status.success());
     let refused = sandbox.output(&["exec", &sandbox.id, "/bin/true"]);

@@ -84,7 +84,7 @@ fn a_failed_create_tells_the_whole_chain_and_leaves_nothing() {
 }
 
 #[test]
-fn a_cgroup_that_was_left_is_made_anew_and_one_in_use_is_refused() {
+fn a_cgroup_that_was_left_is_made_anew_and_one_in_use_is_refused_on_cgroup_v1() {
     let sandbox = Sandbox::script("cat /sys/fs/cgroup/pids/pids.max");
     let left = std::path::Path::new("/sys/fs/cgroup/pids/gantry-test").join(&sandbox.id);
     fs::create_dir_all(&left).unwrap();
@@ -173,7 +173,7 @@ fn pause_resume_ps_list_events_and_update_work() {
 }
 
 #[test]
-fn limits_are_in_force() {
+fn limits_are_in_force_on_cgroup_v1() {
     let mut sandbox = Sandbox::script(
         "cat /sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/pids/pids.max; i=0; while [ $i -lt 20 ]; do sleep 5 & i=$((i+1)); done",
     );

@@ -482,7 +482,7 @@ fn only_a_proc_file_system_goes_to_proc() {
 }
 
 #[test]
-fn cgroups_of_v1_show_each_hierarchy_at_the_containers_own_group() {
+fn each_hierarchy_is_shown_at_the_containers_own_group_on_cgroup_v1() {
     for own_namespace in [false, true] {
         let mut sandbox = Sandbox::script(&format!(
             "{OPTIONS_OF} cat /sys/fs/cgroup/pids/cgroup.procs | busybox head -n 1; ls /sys/fs/cgroup; options_of /sys/fs/cgroup/memory; \

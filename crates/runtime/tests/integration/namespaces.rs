@@ -218,7 +218,7 @@ fn a_domain_name_is_set_beside_the_host_name() {
 }
 
 #[test]
-fn a_container_in_the_hosts_pid_namespace_is_killed_whole() {
+fn a_container_in_the_hosts_pid_namespace_is_killed_whole_on_cgroup_v1() {
     let mut sandbox = Sandbox::script("sleep 1000 & exec sleep 1000");
     sandbox.linux().namespaces.retain(|namespace| namespace.kind != NamespaceKind::Pid);
     assert!(sandbox.create().status.success());

@@ -376,15 +376,12 @@ fn namespaces_and_limits_are_the_containers_own() {
 }
 
 #[test]
-fn a_v2_device_filter_is_accepted_by_the_kernel() {
+fn a_device_filter_is_accepted_by_the_kernel_on_cgroup_v2() {
     // On this layout v1 decides about devices, so the program for v2 is tried on a cgroup of its own.
     use gantry_linux::cgroup::{Cgroup, DeviceAccess, DeviceKind, DeviceRule, Hierarchies, Limits, Version};
     let all = Hierarchies::detect().unwrap();
-    let Some(mount) =
-        all.iter().find(|hierarchy| hierarchy.version == Version::V2).map(|v2| v2.mount.clone())
-    else {
-        return;
-    };
+    let mount =
+        all.iter().find(|hierarchy| hierarchy.version == Version::V2).expect("cgroup v2").mount.clone();
     let name = format!("gty-{}-devices", std::process::id());
     let unified = all.only_unified();
     let group = Cgroup::at(&unified, &name).unwrap();

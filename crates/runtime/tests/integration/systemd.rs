@@ -132,7 +132,7 @@ fn scope(host: &Host, controller: &str, unit: &str) -> PathBuf {
 }
 
 #[test]
-fn a_container_is_a_delegated_scope_that_systemd_makes_changes_and_stops() {
+fn a_container_is_a_delegated_scope_that_systemd_makes_changes_and_stops_on_cgroup_v1() {
     let mut sandbox = Sandbox::script("exec sleep 1000");
     let host = Host::start(&sandbox, "done");
     let path = format!("{}:test:{}", host.slice, sandbox.id);
@@ -170,7 +170,7 @@ fn a_container_is_a_delegated_scope_that_systemd_makes_changes_and_stops() {
 }
 
 #[test]
-fn a_job_that_fails_is_told_and_leaves_nothing() {
+fn a_job_that_fails_is_told_and_leaves_nothing_on_cgroup_v1() {
     let mut sandbox = Sandbox::script("exec sleep 1000");
     let host = Host::start(&sandbox, "timeout");
     sandbox.linux().cgroups_path = Some(format!("{}:test:{}", host.slice, sandbox.id));

@@ -426,8 +426,8 @@ pub fn await_that(what: &str, mut condition: impl FnMut() -> bool) {
 /// Whether anything of a container is left: cgroup folders or state.
 pub fn leftovers(sandbox: &Sandbox) -> Vec<PathBuf> {
     let mut left = Vec::new();
-    for hierarchy in fs::read_dir("/sys/fs/cgroup").unwrap().flatten() {
-        let folder = hierarchy.path().join("gantry-test").join(&sandbox.id);
+    for hierarchy in gantry_linux::cgroup::Hierarchies::detect().unwrap().iter() {
+        let folder = hierarchy.mount.join("gantry-test").join(&sandbox.id);
         if folder.exists() {
             left.push(folder);
         }
