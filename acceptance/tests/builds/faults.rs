@@ -41,20 +41,13 @@ fn sleeping(docker: &Docker, project: &Project, seconds: &str) -> Child {
     let mut command = docker.command(["build", "--progress", "plain", &path]);
     let started = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     let child = started.unwrap_or_else(|e| panic!("start a build: {e}"));
-    wait::until("the step runs", 3 * SOON, || wait::that(is_asleep(seconds), "it does not"));
+    wait::until("the step runs", 3 * SOON, || wait::that(wait::is_sleeping(seconds), "it does not"));
     child
-}
-
-/// Whether a process sleeps for this time.
-fn is_asleep(seconds: &str) -> bool {
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let lines = processes.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());
-    lines.into_iter().any(|line| line == format!("sleep\0{seconds}\0").as_bytes())
 }
 
 /// Fails unless nothing of a build is mounted any more.
 fn nothing_is_left(bench: &Bench, seconds: &str) {
-    wait::until("the step has ended", SOON, || wait::that(!is_asleep(seconds), "it sleeps"));
+    wait::until("the step has ended", SOON, || wait::that(!wait::is_sleeping(seconds), "it sleeps"));
     let node = bench.nodes.playground().node(1).unwrap_or_else(|e| panic!("{e}")).clone();
     let drafts = node.data.join("images/tmp");
     wait::until("its files are gone", SOON, || {

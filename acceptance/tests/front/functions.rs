@@ -127,8 +127,8 @@ fn warm(nodes: &Nodes) {
     assert_eq!(answers.len(), 2);
     let other = door(nodes, 3);
     std::thread::scope(|scope| {
-        let open = scope.spawn(|| post_at(&other, "warm.example", "", "2\n"));
-        std::thread::sleep(Duration::from_millis(500));
+        let open = scope.spawn(|| post_at(&other, "warm.example", "", "2.017\n"));
+        wait::until("the call runs", SOON, || wait::that(wait::is_sleeping("2.017"), "it does not"));
         nodes.docker(1).ok("service update --detach=false --force warm");
         let answer = open.join().unwrap_or_else(|_| panic!("the client panicked"));
         assert!(answer.is_ok(), "{answer:?}");

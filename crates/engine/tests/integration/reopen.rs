@@ -46,15 +46,23 @@ fn running_containers_are_found_again_with_their_logs_and_exit_codes() {
 #[test]
 fn an_end_while_no_engine_ran_is_recorded() {
     on_node(|node| async move {
-        let id = node.run("short", sh("sleep 0.3; exit 8"), no_network()).await;
+        let script = || sh("while ! test -e /tmp/go; do sleep 0.02; done; exit 8");
+        let id = node.run("short", script(), no_network()).await;
         let mut host = no_network();
         host.auto_remove = true;
-        node.run("leaving", sh("sleep 0.3"), host).await;
+        node.run("leaving", script(), host).await;
         let mut host = no_network();
         host.restart_policy = RestartPolicy { name: "always".into(), maximum_retry_count: 0 };
-        let again = node.run("again", sh("sleep 0.3"), host).await;
+        let again = node.run("again", script(), host).await;
+        let pids = ["short", "leaving", "again"].map(|name| pid(&node, name));
         node.engine.close().await;
-        tokio::time::sleep(Duration::from_millis(800)).await;
+        for pid in pids {
+            let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+            let monitor =
+                status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok()).unwrap();
+            std::fs::write(format!("/proc/{pid}/root/tmp/go"), "").unwrap();
+            until("the monitor has exited", || gantry_linux::process::start_time(monitor).is_none()).await;
+        }
         let node = node.reopen().await;
         let state = node.engine.containers.get(&id).unwrap().state;
         assert_eq!((state.status, state.exit_code), (ContainerStatus::Exited, 8));
