@@ -35,7 +35,9 @@ impl Profile {
         let places = [(root(), "/gantry"), (target(), "/gantry/target"), (cargo_home(), "/cargo")];
         let maps = places.map(|(here, there)| format!("{}={there}", here.display()));
         let of_rust = maps.iter().map(|map| format!("--remap-path-prefix={map}"));
-        let of_rust: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).chain(of_rust).collect();
+        // Many instances of generics compile to identical code, which the linker can merge.
+        let flags = flags.iter().chain(&["-Clink-arg=-Wl,--icf=all"]);
+        let of_rust: Vec<String> = flags.map(|flag| (*flag).to_owned()).chain(of_rust).collect();
         command.env("CARGO_ENCODED_RUSTFLAGS", of_rust.join("\x1f"));
         // ring and zstd have parts in C.
         command
@@ -118,12 +120,10 @@ pub fn static_executables(profile: Profile) -> Outcome {
 
 fn static_build(profile: Profile) -> Command {
     let mut command = cargo();
-    // Packed relative relocations and merged identical functions: each start then reads and relocates less.
+    // With packed relative relocations, each start reads and relocates less.
     let flags = match profile {
         Profile::Dev => STATIC,
-        Profile::Release => {
-            "-C target-feature=+crt-static -C link-arg=-Wl,--icf=all -C link-arg=-Wl,-z,pack-relative-relocs"
-        }
+        Profile::Release => "-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs",
     };
     profile.set_flags(&mut command, &flags.split(' ').collect::<Vec<_>>());
     let chosen: &[&str] = if profile == Profile::Release { &["--profile", "static"] } else { &[] };
