@@ -62,6 +62,8 @@ fn apt(kind: &str, directory: &Path, arguments: &[&str]) -> String {
     let run = |arguments: &[&str]| {
         let mut command = Command::new("apt-get");
         command.current_dir(directory).args(["--quiet=2", "-o", AS_ROOT, "-o", "Dir::Etc::SourceParts=-"]);
+        // Otherwise apt looks for the source of the version that is installed on the host.
+        command.args(["-o", "Dir::State::status=/dev/null"]);
         for (option, name) in [
             ("Dir::Etc::SourceList", "sources.list"),
             ("Dir::State::Lists", "lists"),
