@@ -49,7 +49,8 @@ pub fn cached(name: &str, recipe: &str, create: impl FnOnce(&Path) + Send) -> Pa
     let (content, complete) = (entry.join(name), entry.join("complete"));
     let _lock = lock(&entry);
     if !complete.exists() {
-        let _absent = fs::remove_dir_all(&entry);
+        // Unlike `remove_dir_all`, this fails at a mount that an interrupted command has left, instead of emptying it.
+        wait::stdout(Command::new("rm").args(["-rf", "--one-file-system"]).arg(&entry));
         fs::create_dir(&entry).unwrap_or_else(|e| panic!("create {}: {e}", entry.display()));
         match HOST_NETWORK.get() {
             Some(host) => host.run(|| create(&content)).expect("enter the host's network namespace"),
@@ -113,12 +114,21 @@ pub fn debian(packages: &str) -> PathBuf {
     built_by("debian.tar", |archive| {
         // These directories hold half of all files.
         let excluded = ["doc", "locale"].map(|name| format!("--dpkgopt=path-exclude=/usr/share/{name}/*"));
-        let mut command = Command::new("mmdebstrap");
+        let mut command = with_private_mounts("mmdebstrap");
         command.args(["--quiet", "--variant=minbase", "--dpkgopt=force-unsafe-io"]).args(excluded);
         command.arg(format!("--include={packages}"));
         command.arg("bookworm").arg(archive).arg("http://deb.debian.org/debian");
         command
     })
+}
+
+/// Returns a command that runs in its own mount namespace.
+///
+/// mmdebstrap mounts the host's /dev/shm, /proc and /sys in the tree that it creates, and leaves them there if it is killed.
+pub fn with_private_mounts(program: &str) -> Command {
+    let mut command = Command::new("unshare");
+    command.args(["--mount", program]);
+    command
 }
 
 /// Takes an exclusive lock for a path in the cache. The lock is released when the file is dropped.

@@ -64,17 +64,19 @@ impl Drop for Lease {
     }
 }
 
-/// nextest ends a test that times out with SIGTERM, and passes on Ctrl-C. Neither unwinds the stack, and the
-/// daemons are in other process groups.
+/// nextest ends a test that times out with SIGTERM, and passes on Ctrl-C and SIGHUP. None unwinds the stack,
+/// and the daemons are in other process groups.
 fn clean_up_on_signal() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().expect("start a runtime");
-    let [mut terminate, mut interrupt] = [SignalKind::terminate(), SignalKind::interrupt()]
-        .map(|kind| runtime.block_on(async { signal(kind) }).expect("handle a signal"));
+    let [mut terminate, mut interrupt, mut hangup] =
+        [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()]
+            .map(|kind| runtime.block_on(async { signal(kind) }).expect("handle a signal"));
     std::thread::spawn(move || {
         runtime.block_on(async {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
+                _ = hangup.recv() => {}
             }
         });
         let held = HELD.lock().unwrap_or_else(PoisonError::into_inner);

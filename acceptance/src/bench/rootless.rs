@@ -22,7 +22,7 @@ cd /mnt; pivot_root . mnt; echo $$ > "$HOME/podman.pid"; exec sleep infinity"#;
 /// Measures and prints the result.
 pub fn run() -> Result<(), String> {
     let tree = fixtures::built_by("forky-podman", |path| {
-        let mut command = std::process::Command::new("sh");
+        let mut command = fixtures::with_private_mounts("sh");
         command.args(["-c", TREE, "sh"]).arg(path);
         command
     });

@@ -30,7 +30,7 @@ pub struct Machine {
 /// Debian, with what makes apt slow on a real machine: lists of packages, and the index of man pages.
 fn debian() -> PathBuf {
     fixtures::built_by("systemd-machine", |path| {
-        let mut command = Command::new("mmdebstrap");
+        let mut command = fixtures::with_private_mounts("mmdebstrap");
         command.args(["--quiet", "--variant=apt", "--dpkgopt=force-unsafe-io", "--skip=cleanup/apt/lists"]);
         command.arg("--include=systemd-sysv,dbus,ca-certificates,man-db");
         command.arg("bookworm").arg(path).arg("deb http://deb.debian.org/debian bookworm main");
