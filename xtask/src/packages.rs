@@ -134,5 +134,7 @@ pub fn install(packages: &[Package]) -> Outcome {
         command
     };
     run(apt().args(["update", "-q"])).map_err(hint)?;
-    run(apt().args(["install", "-q", "-y", "--no-install-recommends"]).args(&missing)).map_err(hint)
+    // With -y alone, apt would remove the user's packages that conflict with ours.
+    let flags = ["-q", "-y", "--no-remove", "--no-install-recommends"];
+    run(apt().arg("install").args(flags).args(&missing)).map_err(hint)
 }
