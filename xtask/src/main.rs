@@ -25,7 +25,7 @@ const USAGE: &str = "cargo xtask COMMAND
       --full         Run the full tier: also third-party suites, etcd, runc and crun, long fault runs, VMs, the upgrade
       --unit         Run only the unit tests, which do not need root
       --area NAME    Select the system tests NAME::… and the tests of the crate gantry-NAME
-      --exact NAME   Select the test with this name
+      --exact NAME   Select the test with this name; tags such as [full] may be left out
       --shard I/N    Run shard I of N
   check            Check formatting, clippy, licenses and the rules for crates; changes nothing
   build            Build gantry, gantry-runtime (static) and the sample server; --release
@@ -45,6 +45,7 @@ const USAGE: &str = "cargo xtask COMMAND
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let (command, rest) = match args.split_first() {
+        Some((_, [flag])) if flag == "--help" => ("help", &[][..]),
         Some((command, rest)) => (command.as_str(), rest),
         None => ("help", &[][..]),
     };
@@ -143,18 +144,27 @@ fn is_root() -> bool {
 }
 
 /// Fails with the command to run instead, unless this process is root.
-fn need_root(subcommand: &str) -> Outcome {
+fn need_root() -> Outcome {
     if is_root() {
         return Ok(());
     }
+    let args: Vec<String> = std::env::args().skip(1).map(|arg| shell_quote(&arg)).collect();
     Err(format!(
-        "`cargo xtask {subcommand}` needs root to create namespaces, mounts and cgroups. Run:\n  \
-         sudo env HOME=\"$HOME\" PATH=\"$PATH\" cargo xtask {subcommand}"
+        "this command needs root to create namespaces, mounts and cgroups. Run:\n  \
+         sudo env HOME=\"$HOME\" PATH=\"$PATH\" cargo xtask {}",
+        args.join(" ")
     ))
 }
 
+/// Quotes a word for a POSIX shell, if it needs quotes.
+fn shell_quote(word: &str) -> String {
+    let is_plain =
+        !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_:/=.".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
 fn demo(args: &[String]) -> Outcome {
-    need_root("demo")?;
+    need_root()?;
     packages::install(packages::FOR_BUILDS)?;
     // Most of the time goes into compiling. The tests use the same executables.
     let built = build::all(build::Profile::Dev)?;
@@ -195,7 +205,7 @@ fn bench_example((name, package, example): &Example) -> Outcome {
 }
 
 fn bench_system(args: &[String]) -> Outcome {
-    need_root("bench")?;
+    need_root()?;
     packages::install(packages::FOR_BENCHMARKS)?;
     let built = build::all(build::Profile::Release)?;
     let mut command = Command::new(built.folder.join("gantry-bench"));

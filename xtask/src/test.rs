@@ -8,7 +8,7 @@ mod results;
 
 use crate::build::{self, Profile};
 use crate::package::tree;
-use crate::{Outcome, before, need_root, package, packages, printed, root, run, tools};
+use crate::{Outcome, before, cargo, need_root, package, packages, printed, root, run, tools};
 use options::{Options, Tier};
 use results::Listed;
 use std::process::{Command, Stdio};
@@ -18,7 +18,7 @@ pub fn run_all(args: &[String]) -> Outcome {
     let options = Options::parse(args)?;
     let mut built = None;
     if options.tier != Tier::Unit {
-        need_root("test")?;
+        need_root()?;
         let mut needed =
             vec![packages::FOR_BUILDS, packages::FOR_TESTS, packages::FOR_PACKAGES, packages::ETCD];
         if options.tier == Tier::Full {
@@ -45,10 +45,15 @@ pub fn run_all(args: &[String]) -> Outcome {
 
     let mut command = nextest("run", &options, &unmet)?;
     let artifacts = build::target().join("test-artifacts");
-    tree::Tree::fresh(artifacts.clone())?;
+    // Repeating one failed test must not delete the logs of the others.
+    if options.is_unfiltered() || !artifacts.exists() {
+        tree::Tree::fresh(artifacts.clone())?;
+    }
     command.env("GANTRY_ARTIFACTS", artifacts).args(&options.nextest_args);
-    // The filters have been checked, so there is nothing to run only if all tests are skipped or in other shards.
-    if selected.iter().all(|test| test.skipped) {
+    // The variable would override `retries = 0`.
+    command.env_remove("NEXTEST_RETRIES");
+    // A run without any test fails, unless it is a shard and other shards have tests to run.
+    if selected.iter().all(|test| test.skipped) && listed.iter().any(|test| !test.skipped) {
         command.arg("--no-tests=warn");
     }
     if let Some(built) = built {
@@ -65,9 +70,15 @@ pub fn run_all(args: &[String]) -> Outcome {
     // nextest writes below the workspace's root, whatever cargo's target directory is.
     let report = root().join("target/nextest").join(options.profile()).join("junit.xml");
     let _absent = std::fs::remove_file(&report);
-    let outcome = run(&mut command);
+    let mut outcome = run(&mut command);
+    // nextest does not run documentation tests. The first shard has them.
+    if options.is_unfiltered() && options.shard.as_ref().is_none_or(|shard| shard.starts_with("1/")) {
+        outcome = outcome.and(run(cargo().args(["test", "--workspace", "--doc", "--quiet"])));
+    }
 
-    for test in selected.iter().filter(|test| test.skipped) {
+    // Each shard lists all of them. The reason is part of the name, whose hash selects the shard, so on another machine
+    // the same test may belong to another shard.
+    for test in listed.iter().filter(|test| test.skipped) {
         eprintln!("        SKIP {}", test.name);
     }
     let failed = results::parse_failures(&std::fs::read_to_string(report).unwrap_or_default());

@@ -1,7 +1,7 @@
 //! The command line of `cargo xtask test`, and its translation to nextest's.
 
 use super::results::Listed;
-use crate::Outcome;
+use crate::{Outcome, shell_quote};
 
 /// A fixed set of tests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ enum Filter {
     Area(String),
     /// The tests whose name contains this text.
     Contains(String),
-    /// The tests with this name.
+    /// The tests with this name, followed by any tags such as `[full]`.
     Exact(String),
 }
 
@@ -32,22 +32,31 @@ impl Filter {
             Self::Area(area) if test.package == "acceptance" => test.name.starts_with(&format!("{area}::")),
             Self::Area(area) => test.package == format!("gantry-{area}"),
             Self::Contains(text) => test.name.contains(text),
-            Self::Exact(name) => test.name == *name,
+            Self::Exact(name) => {
+                test.name.strip_prefix(name).is_some_and(|tags| tags.is_empty() || tags.starts_with(" ["))
+            }
         }
     }
 
     /// The equivalent of [`Filter::matches`] in nextest's filterset language.
     fn expression(&self) -> String {
-        let escape = |text: &str| text.replace('\\', r"\\").replace(')', r"\)").replace(',', r"\,");
         match self {
             // nextest rejects a matcher for packages that matches none, hence the alternative with xtask.
             Self::Area(area) => format!(
-                "(package(=acceptance) & test(/^{area}::/)) | (package(/^(gantry-{area}|xtask)$/) - package(=xtask))"
+                "(package(=acceptance) & test(/^{0}::/)) | (package(/^(gantry-{0}|xtask)$/) - package(=xtask))",
+                escape(area)
             ),
-            Self::Contains(text) => format!("test(~{})", escape(text)),
-            Self::Exact(name) => format!("test(={})", escape(name)),
+            Self::Contains(text) => format!("test(/{}/)", escape(text)),
+            Self::Exact(name) => format!(r"test(/^{}($| \[)/)", escape(name)),
         }
     }
+}
+
+/// Escapes text for a regular expression between slashes.
+fn escape(text: &str) -> String {
+    let escaped =
+        text.chars().flat_map(|c| r"\/.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]));
+    escaped.collect()
 }
 
 /// The parsed arguments.
@@ -57,7 +66,7 @@ pub struct Options {
     /// A test runs if any of these matches, or if there are none.
     filters: Vec<Filter>,
     /// `INDEX/COUNT`, counted from 1.
-    shard: Option<String>,
+    pub shard: Option<String>,
     /// What follows `--`.
     pub nextest_args: Vec<String>,
 }
@@ -69,6 +78,9 @@ impl Options {
         while let Some(arg) = args.next() {
             let mut value = || args.next().ok_or(format!("{arg} needs a value"));
             match arg.as_str() {
+                "--unit" | "--full" if options.tier != Tier::Default => {
+                    return Err("give only one of --unit and --full".to_owned());
+                }
                 "--unit" => options.tier = Tier::Unit,
                 "--full" => options.tier = Tier::Full,
                 "--area" => options.filters.push(Filter::Area(value()?)),
@@ -82,6 +94,11 @@ impl Options {
             }
         }
         Ok(options)
+    }
+
+    /// Whether the arguments select the whole tier, or a shard of it, rather than tests by name.
+    pub fn is_unfiltered(&self) -> bool {
+        self.filters.is_empty()
     }
 
     /// The name of the tier's profile in `.config/nextest.toml`.
@@ -116,7 +133,7 @@ impl Options {
             _ if name.contains("[full]") => " --full",
             _ => "",
         };
-        format!("cargo xtask test{tier} --exact '{}'", name.replace('\'', r"'\''"))
+        format!("cargo xtask test{tier} --exact {}", shell_quote(name))
     }
 }
 
@@ -134,19 +151,24 @@ mod tests {
 
     #[test]
     fn each_filter_must_match_a_test() {
-        let tests = [listed("acceptance", "cluster::nodes join"), listed("gantry-planner", "jobs::retries")];
+        let tests =
+            [listed("acceptance", "cluster::nodes join [full]"), listed("gantry-planner", "jobs::retries")];
         let check = |args: &[&str]| parse(args).unwrap().check_matches(&tests);
         assert_eq!(check(&["--area", "cluster", "--area", "planner", "join"]), Ok(()));
         assert!(check(&["join", "jion"]).unwrap_err().contains("\"jion\" matches no test"));
         assert!(check(&["--area", "jobs"]).is_err(), "a module of a crate is not an area");
         assert!(check(&["--exact", "cluster::nodes"]).is_err());
+        assert_eq!(
+            check(&["--exact", "cluster::nodes join", "--exact", "cluster::nodes join [full]"]),
+            Ok(())
+        );
     }
 
     #[test]
     fn names_are_escaped_for_nextest_and_for_the_shell() {
         let options = parse(&["--shard", "1/2", "--exact", "a::b (c), d"]).unwrap();
         let expected =
-            ["--partition=hash:1/2", r"--filterset=(all()) & (test(=a::b (c\)\, d)) - test(/_x$/)"];
+            ["--partition=hash:1/2", r"--filterset=(all()) & (test(/^a::b \(c\), d($| \[)/)) - test(/_x$/)"];
         assert_eq!(options.selection(["_x"]), expected);
         let command = options.repeat_command("a::it can't [full]");
         assert_eq!(command, r"cargo xtask test --full --exact 'a::it can'\''t [full]'");
@@ -156,5 +178,6 @@ mod tests {
     fn unknown_flags_and_missing_values_are_errors() {
         assert!(parse(&["--acceptance"]).unwrap_err().contains("unknown flag --acceptance"));
         assert_eq!(parse(&["--area"]).unwrap_err(), "--area needs a value");
+        assert!(parse(&["--full", "--unit"]).is_err());
     }
 }
