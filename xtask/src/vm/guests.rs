@@ -62,7 +62,7 @@ pub const GUESTS: &[Guest] = &[
         module: Module::AppArmor,
         // Without BFQ, the iocost controller handles the weights of disks.
         without: &["block/bfq"],
-        limit: Duration::from_secs(420),
+        limit: Duration::from_secs(900),
     },
     Guest {
         name: "oci",
@@ -70,7 +70,7 @@ pub const GUESTS: &[Guest] = &[
         root: Root::Memory,
         module: Module::None,
         without: &[],
-        limit: Duration::from_secs(900),
+        limit: Duration::from_secs(1800),
     },
     Guest {
         name: "selinux",

@@ -273,8 +273,9 @@ fn exec_affinity(lab: &Lab) {
 fn affinity(lab: &Lab) {
     let mut bundle = lab.bundle();
     bundle.probe(&["look"]).save();
-    let mut command = std::process::Command::new("/usr/bin/taskset");
-    command.args(["-c", "0"]).arg(&lab.program).args(["--root"]).arg(bundle.beside("state"));
+    let mut command = std::process::Command::new("taskset");
+    // The mask of CPU 0. The guests have the taskset of busybox.
+    command.arg("1").arg(&lab.program).args(["--root"]).arg(bundle.beside("state"));
     command.args(["run", &bundle.id]).current_dir(bundle.path()).stdin(std::process::Stdio::null());
     let seen = crate::oci::bundle::parse(&bundle.finish(&mut command).ok());
     assert_ne!(seen["look"]["cpus"], "0");

@@ -347,7 +347,10 @@ fn the_root_file_system_is_locked_in_a_user_namespace() {
         Sandbox::script(&format!("{CHANGES} changes /t; mount -o remount,bind,rw / || echo refused"));
     allow_mounting(&mut sandbox);
     add_user_namespace(&mut sandbox);
-    let host = format!("mount --bind -o ro rootfs rootfs; {}; $RUN", restricted_tree("rootfs/t"));
+    let host = format!(
+        "mount --bind rootfs rootfs; mount -o remount,bind,ro rootfs; {}; $RUN",
+        restricted_tree("rootfs/t")
+    );
     fs::create_dir(sandbox.rootfs().join("t")).unwrap();
     assert_eq!(within(&sandbox, &host), format!("{LOCKED}refused\n"));
 }
@@ -375,7 +378,7 @@ fn a_file_that_only_the_host_can_reach_is_bound_and_locked() {
     allow_mounting(&mut sandbox);
     add_user_namespace(&mut sandbox);
     let host = "mkdir -p ../closed/data; chmod 700 ../closed; echo content > ../closed/data/file; \
-                mount --bind -o ro ../closed/data ../closed/data; $RUN";
+                mount --bind ../closed/data ../closed/data; mount -o remount,bind,ro ../closed/data; $RUN";
     sandbox.spec.mounts.push(mount("none", "../closed/data/file", "/file", "bind"));
     assert_eq!(within(&sandbox, host), "content\nrefused\n");
     // As with runc, the configuration cannot clear a locked flag either.
