@@ -59,6 +59,10 @@ fn escape(text: &str) -> String {
     escaped.collect()
 }
 
+/// Flags of nextest that would run other tests than xtask has prepared and reports on, or retry them.
+const RESERVED: [&str; 7] =
+    ["-E", "--filter", "--partition", "--ignore-default-filter", "--run-ignored", "--no-tests", "--retries"];
+
 /// The parsed arguments.
 #[derive(Debug, Default)]
 pub struct Options {
@@ -72,7 +76,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Fails on an unknown flag or a missing value.
+    /// Fails on an unknown flag, a missing value, or a flag for nextest that is [`RESERVED`].
     pub fn parse(args: &[String]) -> Result<Self, String> {
         let (mut options, mut args) = (Self::default(), args.iter().cloned());
         while let Some(arg) = args.next() {
@@ -93,7 +97,13 @@ impl Options {
                 _ => options.filters.push(Filter::Contains(arg)),
             }
         }
-        Ok(options)
+        let is_reserved = |arg: &&String| RESERVED.iter().any(|flag| arg.starts_with(flag));
+        match options.nextest_args.iter().find(is_reserved) {
+            Some(arg) => Err(format!(
+                "{arg} would change which tests run, or how often; select tests with TEXT, --area, --exact or --shard"
+            )),
+            None => Ok(options),
+        }
     }
 
     /// Whether the arguments select the whole tier, or a shard of it, rather than tests by name.
@@ -119,11 +129,16 @@ impl Options {
     /// Fails if one of the filters matches no test, so that a typo cannot go unnoticed beside another filter.
     pub fn check_matches(&self, listed: &[Listed]) -> Outcome {
         let unmatched = self.filters.iter().find(|filter| !listed.iter().any(|test| filter.matches(test)));
-        let Some(Filter::Area(text) | Filter::Contains(text) | Filter::Exact(text)) = unmatched else {
-            return Ok(());
-        };
         let hint = if self.tier == Tier::Full { "" } else { " in this tier; --full has more tests" };
-        Err(format!("{text:?} matches no test{hint}"))
+        match unmatched {
+            None => Ok(()),
+            Some(Filter::Area(area)) => {
+                Err(format!("the area {area:?} has no test{hint}. ARCHITECTURE.md lists the areas"))
+            }
+            Some(Filter::Contains(text) | Filter::Exact(text)) => {
+                Err(format!("{text:?} matches no test{hint}"))
+            }
+        }
     }
 
     /// The shell command that runs just this test.
@@ -156,7 +171,8 @@ mod tests {
         let check = |args: &[&str]| parse(args).unwrap().check_matches(&tests);
         assert_eq!(check(&["--area", "cluster", "--area", "planner", "join"]), Ok(()));
         assert!(check(&["join", "jion"]).unwrap_err().contains("\"jion\" matches no test"));
-        assert!(check(&["--area", "jobs"]).is_err(), "a module of a crate is not an area");
+        let error = check(&["--area", "jobs"]).expect_err("a module of a crate is not an area");
+        assert!(error.contains("ARCHITECTURE.md lists the areas"));
         assert!(check(&["--exact", "cluster::nodes"]).is_err());
         assert_eq!(
             check(&["--exact", "cluster::nodes join", "--exact", "cluster::nodes join [full]"]),
@@ -179,5 +195,13 @@ mod tests {
         assert!(parse(&["--acceptance"]).unwrap_err().contains("unknown flag --acceptance"));
         assert_eq!(parse(&["--area"]).unwrap_err(), "--area needs a value");
         assert!(parse(&["--full", "--unit"]).is_err());
+    }
+
+    #[test]
+    fn arguments_for_nextest_cannot_select_or_retry_tests() {
+        for flag in ["-Eall()", "--filterset", "--retries=2"] {
+            assert!(parse(&["volume", "--", flag]).unwrap_err().starts_with(flag));
+        }
+        assert_eq!(parse(&["--", "--no-capture"]).unwrap().nextest_args, ["--no-capture"]);
     }
 }
