@@ -17,26 +17,26 @@ pub fn gantry() -> Result<PathBuf, String> {
     if let Some(given) = std::env::var_os("GANTRY_BEFORE") {
         return Ok(given.into());
     }
-    let folder = build::target().join("before").join(COMMIT);
-    let gantry = folder.join("gantry");
+    let directory = build::target().join("before").join(COMMIT);
+    let gantry = directory.join("gantry");
     if !gantry.exists() {
-        eprintln!("building commit {COMMIT} to upgrade from; it is kept in {}", folder.display());
-        make(&folder)?;
+        eprintln!("building commit {COMMIT} to upgrade from; it is kept in {}", directory.display());
+        make(&directory)?;
     }
     Ok(gantry)
 }
 
-fn make(folder: &std::path::Path) -> Outcome {
-    let (source, target) = (folder.join("source"), folder.join("target"));
+fn make(directory: &std::path::Path) -> Outcome {
+    let (source, target) = (directory.join("source"), directory.join("target"));
     std::fs::create_dir_all(&source).map_err(|e| format!("make {}: {e}", source.display()))?;
-    let archive = folder.join("source.tar");
+    let archive = directory.join("source.tar");
     // This fails in a shallow clone, which lacks the commit.
     run(Command::new("git").args(["archive", COMMIT, "--output"]).arg(&archive).current_dir(root()))?;
     run(Command::new("tar").arg("-x").arg("-f").arg(&archive).arg("-C").arg(&source))?;
     run(cargo().args(["xtask", "build"]).current_dir(&source).env("CARGO_TARGET_DIR", &target).envs(QUICK))?;
     // `gantry` is copied last, because its presence means that the build is complete.
     for name in ["gantry-runtime", "gantry"] {
-        build::place(&target.join("dist/debug").join(name), &folder.join(name))?;
+        build::place(&target.join("dist/debug").join(name), &directory.join(name))?;
     }
     for done in [&source, &target] {
         std::fs::remove_dir_all(done).map_err(|e| format!("remove {}: {e}", done.display()))?;

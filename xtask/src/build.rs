@@ -45,7 +45,7 @@ impl Profile {
             .env("CC_SHELL_ESCAPED_FLAGS", "1");
     }
 
-    fn folder(self) -> &'static str {
+    fn directory(self) -> &'static str {
         match self {
             Self::Dev => "debug",
             Self::Release => "release",
@@ -53,7 +53,7 @@ impl Profile {
     }
 
     /// The static executables have their own release profile, which makes them small.
-    fn static_folder(self) -> &'static str {
+    fn static_directory(self) -> &'static str {
         match self {
             Self::Dev => "debug",
             Self::Release => "static",
@@ -64,17 +64,17 @@ impl Profile {
 /// The finished executables.
 pub struct Built {
     /// The directory that contains all of them.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
 }
 
 impl Built {
     /// Sets the environment variables by which tests and programs find the executables.
     pub fn export(&self, command: &mut Command) {
         command
-            .env("GANTRY", self.folder.join("gantry"))
-            .env("GANTRY_RUNTIME", self.folder.join("gantry-runtime"))
-            .env("GANTRY_SAMPLE_SERVER", self.folder.join("sample-server"))
-            .env("GANTRY_OCI_PROBE", self.folder.join("oci-probe"))
+            .env("GANTRY", self.directory.join("gantry"))
+            .env("GANTRY_RUNTIME", self.directory.join("gantry-runtime"))
+            .env("GANTRY_SAMPLE_SERVER", self.directory.join("sample-server"))
+            .env("GANTRY_OCI_PROBE", self.directory.join("oci-probe"))
             .env("GANTRY_FIXTURES", target().join("fixtures"));
     }
 }
@@ -82,9 +82,9 @@ impl Built {
 /// Builds everything that a node needs.
 pub fn all(profile: Profile) -> Result<Built, String> {
     let target = target();
-    let folder = target.join(profile.folder());
-    let static_folder = target.join(static_path(profile));
-    let built = Built { folder: target.join("dist").join(profile.folder()) };
+    let directory = target.join(profile.directory());
+    let static_directory = target.join(static_path(profile));
+    let built = Built { directory: target.join("dist").join(profile.directory()) };
     crate::panel::bundle()?;
     let mut command = cargo();
     profile.set_flags(&mut command, &[]);
@@ -103,12 +103,13 @@ pub fn all(profile: Profile) -> Result<Built, String> {
     main.and(statics.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))?;
     // All executables are copied to one directory, because the daemon looks for gantry-runtime beside itself.
     // In cargo's own directory there would be a dynamically linked gantry-runtime beside gantry.
-    std::fs::create_dir_all(&built.folder).map_err(|e| format!("make {}: {e}", built.folder.display()))?;
+    std::fs::create_dir_all(&built.directory)
+        .map_err(|e| format!("make {}: {e}", built.directory.display()))?;
     for name in ["gantry-runtime", "sample-server", "oci-probe"] {
-        place(&static_folder.join(name), &built.folder.join(name))?;
+        place(&static_directory.join(name), &built.directory.join(name))?;
     }
     for name in bins {
-        place(&folder.join(name), &built.folder.join(name))?;
+        place(&directory.join(name), &built.directory.join(name))?;
     }
     Ok(built)
 }
@@ -149,13 +150,13 @@ fn with_low_priority(command: &Command) -> Command {
 }
 
 /// The directory of the static executables for tests.
-pub fn static_folder() -> PathBuf {
+pub fn static_directory() -> PathBuf {
     target().join(static_path(Profile::Dev))
 }
 
 /// The directory of the static executables, within the target directory.
 pub fn static_path(profile: Profile) -> PathBuf {
-    ["static", TARGET, profile.static_folder()].iter().collect()
+    ["static", TARGET, profile.static_directory()].iter().collect()
 }
 
 /// Makes a cargo command build static executables for tests, in the same directory as those of [`all`].

@@ -13,9 +13,9 @@ type Needs = BTreeMap<String, BTreeSet<String>>;
 /// Reports the circles among the modules of these crates.
 pub fn check(sources: &[(PathBuf, String)], broken: &mut Vec<String>) {
     for name in CRATES {
-        let folder = root().join("crates").join(name).join("src");
+        let directory = root().join("crates").join(name).join("src");
         let files = sources.iter().filter_map(|(path, text)| {
-            let inside = path.strip_prefix(&folder).ok()?;
+            let inside = path.strip_prefix(&directory).ok()?;
             let module = inside.iter().next()?.to_str()?;
             Some((module.trim_end_matches(".rs").to_owned(), text.as_str()))
         });

@@ -46,9 +46,9 @@ fn is_named(package: &str, sources: &str) -> bool {
         .any(|(at, _)| !sources[..at].ends_with(is_part) && !sources[at + name.len()..].starts_with(is_part))
 }
 
-fn sources(folder: &Path) -> Result<String, String> {
+fn sources(directory: &Path) -> Result<String, String> {
     let mut text = String::new();
-    let entries = fs::read_dir(folder).map_err(|e| format!("list {}: {e}", folder.display()))?;
+    let entries = fs::read_dir(directory).map_err(|e| format!("list {}: {e}", directory.display()))?;
     for path in entries.flatten().map(|entry| entry.path()) {
         if path.is_dir() {
             text.push_str(&sources(&path)?);

@@ -62,16 +62,16 @@ pub fn fuzz(args: &[String]) -> Outcome {
 }
 
 fn run_one(program: &PathBuf, target: &str, seconds: u32) -> Outcome {
-    let folder = root().join("target/fuzz/corpus").join(target);
+    let directory = root().join("target/fuzz/corpus").join(target);
     let artifacts = root().join("target/fuzz/artifacts").join(target);
-    for folder in [&folder, &artifacts] {
-        fs::create_dir_all(folder).map_err(|e| format!("make {}: {e}", folder.display()))?;
+    for directory in [&directory, &artifacts] {
+        fs::create_dir_all(directory).map_err(|e| format!("make {}: {e}", directory.display()))?;
     }
     let mut command = std::process::Command::new(program);
     command.current_dir(root());
     command.arg(format!("-max_total_time={seconds}"));
     command.arg(format!("-artifact_prefix={}/", artifacts.display()));
     command.args(["-max_len=16384", "-timeout=10", "-rss_limit_mb=1024", "-print_final_stats=1"]);
-    command.arg("-dict=fuzz/words.dict").arg(folder).arg(root().join("fuzz/seeds").join(target));
+    command.arg("-dict=fuzz/words.dict").arg(directory).arg(root().join("fuzz/seeds").join(target));
     run(&mut command).map_err(|error| format!("{error}\nthe input is in {}", artifacts.display()))
 }

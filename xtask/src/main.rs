@@ -168,7 +168,7 @@ fn demo(args: &[String]) -> Outcome {
     packages::install(packages::FOR_BUILDS)?;
     // Most of the time goes into compiling. The tests use the same executables.
     let built = build::all(build::Profile::Dev)?;
-    let mut command = Command::new(built.folder.join("gantry-demo"));
+    let mut command = Command::new(built.directory.join("gantry-demo"));
     built.export(&mut command);
     run(command.args(args))
 }
@@ -208,7 +208,7 @@ fn bench_system(args: &[String]) -> Outcome {
     need_root()?;
     packages::install(packages::FOR_BENCHMARKS)?;
     let built = build::all(build::Profile::Release)?;
-    let mut command = Command::new(built.folder.join("gantry-bench"));
+    let mut command = Command::new(built.directory.join("gantry-bench"));
     built.export(&mut command);
     run(command.args(args))
 }

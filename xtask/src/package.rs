@@ -33,11 +33,11 @@ pub fn run_all(args: &[String]) -> Outcome {
         [flag] if flag == "--debug" => Profile::Dev,
         _ => return Err("package takes no argument but --debug".to_owned()),
     };
-    let folder = make(&build::all(profile)?, profile)?;
-    run(Command::new("sha256sum").args(PRODUCTS.map(|name| folder.join(name))))
+    let directory = make(&build::all(profile)?, profile)?;
+    run(Command::new("sha256sum").args(PRODUCTS.map(|name| directory.join(name))))
 }
 
-/// Packs finished executables. Returns the folder of the [`PRODUCTS`].
+/// Packs finished executables. Returns the directory of the [`PRODUCTS`].
 pub fn make(built: &Built, profile: Profile) -> Result<PathBuf, String> {
     if profile == Profile::Release && !root().join("crates/panel/dist/index.html.gz").exists() {
         return Err("a package needs the panel: install npm".to_owned());
@@ -47,17 +47,18 @@ pub fn make(built: &Built, profile: Profile) -> Result<PathBuf, String> {
     let version = format!("{}+{}", env!("CARGO_PKG_VERSION"), date(epoch, "+%Y%m%d%H%M%S")?);
     let source = Source { built, profile, epoch, version };
     // The products appear together, so a failure leaves none of an earlier build.
-    let folder = built.folder.join("package");
-    tree::remove(&folder)?;
-    let half = Tree::fresh(built.folder.join("package.half"))?;
+    let directory = built.directory.join("package");
+    tree::remove(&directory)?;
+    let half = Tree::fresh(built.directory.join("package.half"))?;
     let work = Tree::fresh(half.path("work"))?;
     let shared = contents::shared(&source, &work)?;
     deb::gantry(&source, &shared, &work, &half.path(PRODUCTS[0]))?;
     deb::gantry_docker(&source, &work, &half.path(PRODUCTS[1]))?;
     archive(&source, &shared, &work, &half.path(PRODUCTS[2]))?;
     tree::remove(&work.path(""))?;
-    std::fs::rename(half.path(""), &folder).map_err(|e| format!("rename to {}: {e}", folder.display()))?;
-    Ok(folder)
+    std::fs::rename(half.path(""), &directory)
+        .map_err(|e| format!("rename to {}: {e}", directory.display()))?;
+    Ok(directory)
 }
 
 /// The time of all files: SOURCE_DATE_EPOCH, or that of the last commit.
@@ -83,7 +84,7 @@ fn archive(source: &Source<'_>, shared: &Tree, work: &Tree, product: &Path) -> O
     tree.link_all(shared, "")?;
     tree.write("share/doc/gantry/LICENSE", tree::read(&root().join("LICENSE"))?)?;
     contents::units(&tree, "", "/usr/local/bin")?;
-    contents::completions(&source.built.folder.join("gantry"), &tree, "share", "site-functions")?;
+    contents::completions(&source.built.directory.join("gantry"), &tree, "share", "site-functions")?;
     tree.settle(source.epoch)?;
     let level = if source.profile == Profile::Release { "-9" } else { "-1" };
     let mut tar = Command::new("tar");

@@ -34,12 +34,12 @@ pub fn bundle() -> Outcome {
 fn newest(web: &Path) -> io::Result<SystemTime> {
     let mut files =
         BTreeSet::from([web.join("package.json"), web.join("package-lock.json"), web.join("build.mjs")]);
-    let mut folders = vec![web.join("src")];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder)? {
+    let mut directories = vec![web.join("src")];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory)? {
             let path = entry?.path();
             match path.is_dir() {
-                true => folders.push(path),
+                true => directories.push(path),
                 false => drop(files.insert(path)),
             }
         }

@@ -1,4 +1,4 @@
-//! `cargo xtask reproduce`: builds the release here, and once more from a copy of the sources in another folder, with another
+//! `cargo xtask reproduce`: builds the release here, and once more from a copy of the sources in another directory, with another
 //! home of cargo. The results must be the same bytes.
 
 use crate::build::{self, Profile};
@@ -27,7 +27,7 @@ pub fn run_all(args: &[String]) -> Outcome {
     };
     run(&mut xtask())?;
     let other = Tree::fresh(build::target().join("reproduce"))?;
-    copy_sources(&other.folder("other sources")?)?;
+    copy_sources(&other.directory("other sources")?)?;
     other.link("cargo", &build::cargo_home().to_string_lossy())?;
     let mut again = xtask();
     again.current_dir(other.path("other sources")).env("CARGO_TARGET_DIR", other.path("built"));

@@ -145,8 +145,8 @@ fn dependencies(broken: &mut Vec<String>) -> Outcome {
 
 fn sources() -> Result<Vec<(PathBuf, String)>, String> {
     let mut found = Vec::new();
-    for folder in ["crates", "acceptance", "xtask"] {
-        collect(&root().join(folder), &mut found)?;
+    for directory in ["crates", "acceptance", "xtask"] {
+        collect(&root().join(directory), &mut found)?;
     }
     found.sort();
     let read = |file: PathBuf| match fs::read_to_string(&file) {
@@ -156,10 +156,10 @@ fn sources() -> Result<Vec<(PathBuf, String)>, String> {
     found.into_iter().map(read).collect()
 }
 
-fn collect(folder: &Path, found: &mut Vec<PathBuf>) -> Outcome {
-    let entries = fs::read_dir(folder).map_err(|e| format!("list {}: {e}", folder.display()))?;
+fn collect(directory: &Path, found: &mut Vec<PathBuf>) -> Outcome {
+    let entries = fs::read_dir(directory).map_err(|e| format!("list {}: {e}", directory.display()))?;
     for entry in entries {
-        let path = entry.map_err(|e| format!("list {}: {e}", folder.display()))?.path();
+        let path = entry.map_err(|e| format!("list {}: {e}", directory.display()))?.path();
         if path.is_dir() {
             collect(&path, found)?;
         } else if path.extension().is_some_and(|e| e == "rs") {

@@ -25,20 +25,21 @@ const DISK: u64 = 64 << 20;
 /// guests select them. Another argument selects tests by a part of their names.
 pub fn run_all(args: &[String]) -> Outcome {
     packages::install(packages::FOR_VM)?;
-    let folder =
+    let directory =
         std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from).join("vm");
-    make_folder(&folder)?;
-    let kernel = kernel::get(&folder)?;
+    make_directory(&directory)?;
+    let kernel = kernel::get(&directory)?;
     let (chosen, filter) = guests::choose(args)?;
     let has_engine = |guest: &&Guest| guest.root == Root::Engine;
-    let built = if chosen.iter().all(has_engine) { Vec::new() } else { programs::build(&folder, &chosen)? };
+    let built =
+        if chosen.iter().all(has_engine) { Vec::new() } else { programs::build(&directory, &chosen)? };
     if chosen.iter().any(has_engine) {
-        engine::build(&folder)?;
+        engine::build(&directory)?;
     }
     let mut failed = Vec::new();
     for guest in chosen {
         let start = std::time::Instant::now();
-        let outcome = try_guest(guest, &kernel, &built, &folder, &filter);
+        let outcome = try_guest(guest, &kernel, &built, &directory, &filter);
         println!("gantry-vm: guest {} took {} s", guest.name, start.elapsed().as_secs());
         if let Err(why) = outcome {
             failed.push(format!("guest {}: {why}", guest.name));
@@ -51,24 +52,24 @@ fn try_guest(
     guest: &Guest,
     kernel: &kernel::Kernel,
     programs: &[programs::Program],
-    folder: &Path,
+    directory: &Path,
     filter: &str,
 ) -> Outcome {
-    let archive = folder.join(format!("{}.cpio", guest.name));
-    pack(guest, kernel, programs, folder, filter)?.write(&archive)?;
+    let archive = directory.join(format!("{}.cpio", guest.name));
+    pack(guest, kernel, programs, directory, filter)?.write(&archive)?;
     let disks = match guest.root {
         Root::Memory => {
-            let disk = folder.join("disk.ext4");
+            let disk = directory.join("disk.ext4");
             make_disk(&disk)?;
             vec![disk]
         }
-        Root::Engine => engine::disks(folder)?,
-        Root::Debian { .. } => vec![debian::disk(folder)?],
+        Root::Engine => engine::disks(directory)?,
+        Root::Debian { .. } => vec![debian::disk(directory)?],
     };
     console::watch(boot(guest, kernel, &archive, &disks)?, guest.limit)
 }
 
-fn make_folder(path: &Path) -> Outcome {
+fn make_directory(path: &Path) -> Outcome {
     std::fs::create_dir_all(path).map_err(|e| format!("make {}: {e}", path.display()))
 }
 
@@ -83,7 +84,7 @@ fn pack(
     guest: &Guest,
     kernel: &kernel::Kernel,
     programs: &[programs::Program],
-    folder: &Path,
+    directory: &Path,
     filter: &str,
 ) -> Result<Archive, String> {
     let mut archive = Archive::new();
@@ -92,7 +93,7 @@ fn pack(
     archive.copy("/bin/busybox", Path::new("/bin/busybox"))?;
     let more = if guest.root == Root::Engine { engine::MODULES } else { &[] };
     if guest.root == Root::Engine {
-        engine::pack(&mut archive, guest, folder)?;
+        engine::pack(&mut archive, guest, directory)?;
     }
     for (number, module) in kernel.modules(guest.without, more)?.iter().enumerate() {
         // The numbers keep the modules in dependency order.
@@ -107,10 +108,10 @@ fn pack(
         }
     }
     for (name, text) in PROFILES {
-        archive.file(&format!("/apparmor/{name}"), 0o644, &compile_profile(folder, name, text)?);
+        archive.file(&format!("/apparmor/{name}"), 0o644, &compile_profile(directory, name, text)?);
     }
     if guest.module == Module::SeLinux {
-        archive.file("/policy", 0o644, &compile_policy(folder)?);
+        archive.file("/policy", 0o644, &compile_policy(directory)?);
     }
     archive.file("/filter", 0o644, filter.as_bytes());
     let skipped = [&programs::SKIPPED.map(|(name, _)| name)[..], programs::HOST_ONLY].concat();
@@ -127,8 +128,8 @@ const PROFILES: &[(&str, &str)] = &[(
 )];
 
 /// Compiles a profile to the binary form that the kernel loads, independently of the host's kernel.
-fn compile_profile(folder: &Path, name: &str, text: &str) -> Result<Vec<u8>, String> {
-    let source = folder.join(format!("{name}.profile"));
+fn compile_profile(directory: &Path, name: &str, text: &str) -> Result<Vec<u8>, String> {
+    let source = directory.join(format!("{name}.profile"));
     std::fs::write(&source, text).map_err(|e| format!("write {}: {e}", source.display()))?;
     let mut command = Command::new("/usr/sbin/apparmor_parser");
     // The parser must use neither a cache nor the features of the host's kernel. It then uses its own default
@@ -142,8 +143,8 @@ fn compile_profile(folder: &Path, name: &str, text: &str) -> Result<Vec<u8>, Str
 }
 
 /// Compiles the guest's policy to the binary form that the kernel loads.
-fn compile_policy(folder: &Path) -> Result<Vec<u8>, String> {
-    let (source, policy) = (folder.join("policy.cil"), folder.join("policy"));
+fn compile_policy(directory: &Path) -> Result<Vec<u8>, String> {
+    let (source, policy) = (directory.join("policy.cil"), directory.join("policy"));
     let names: Vec<String> = (0..1024).map(|number| format!("c{number}")).collect();
     let categories: String = names.iter().map(|name| format!("(category {name})\n")).collect();
     let text =

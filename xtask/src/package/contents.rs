@@ -24,7 +24,7 @@ pub fn shared(source: &Source<'_>, work: &Tree) -> Result<Tree, String> {
     for name in ["gantry", "gantry-runtime"] {
         let mut strip = Command::new("strip");
         strip.args(["--remove-section=.comment", "-o"]).arg(tree.place(&format!("bin/{name}"))?);
-        printed(strip.arg(source.built.folder.join(name)))?;
+        printed(strip.arg(source.built.directory.join(name)))?;
     }
     manual(source, &tree)?;
     tree.write("lib/sysusers.d/gantry.conf", given("sysusers.conf")?)?;
@@ -49,7 +49,7 @@ pub fn units(tree: &Tree, prefix: &str, programs: &str) -> Outcome {
     })
 }
 
-/// Writes the completions of a program, by the name of its file. zsh has different folders below /usr and /usr/local.
+/// Writes the completions of a program, by the name of its file. zsh has different directories below /usr and /usr/local.
 pub fn completions(program: &Path, tree: &Tree, share: &str, of_zsh: &str) -> Outcome {
     let name = program.file_name().unwrap_or_default().display();
     for (shell, file) in [
@@ -68,7 +68,7 @@ fn manual(source: &Source<'_>, tree: &Tree) -> Outcome {
     printed(
         Command::new(tree.path("bin/gantry"))
             .args(["manual", "--date", &day])
-            .arg(tree.folder("share/man/man1")?),
+            .arg(tree.directory("share/man/man1")?),
     )?;
     for (name, program, words, about) in [
         ("gantry-daemon", "gantry", &["daemon", "--help"][..], "the daemon of a node"),

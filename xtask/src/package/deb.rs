@@ -25,7 +25,7 @@ pub fn gantry(source: &Source<'_>, shared: &Tree, work: &Tree, product: &Path) -
     tree.link_all(shared, "usr")?;
     contents::units(&tree, "usr/", "/usr/bin")?;
     contents::completions(&shared.path("bin/gantry"), &tree, "usr/share", "vendor-completions")?;
-    tree.folder("etc/gantry")?;
+    tree.directory("etc/gantry")?;
     tree.write("etc/needrestart/conf.d/gantry.conf", given("needrestart.conf")?)?;
     tree.write("usr/share/lintian/overrides/gantry", given("deb/gantry/lintian-overrides")?)?;
     finish(source, "gantry", &tree, ("@LIBRARIES@", &libraries(shared, work)?), product)
@@ -44,7 +44,7 @@ pub fn gantry_docker(source: &Source<'_>, work: &Tree, product: &Path) -> Outcom
 
 /// The packages of the shared libraries that `gantry` needs, with their least versions.
 fn libraries(shared: &Tree, work: &Tree) -> Result<String, String> {
-    // The tool works only in a folder that looks like a source package.
+    // The tool works only in a directory that looks like a source package.
     work.write("debian/control", "")?;
     let told = printed(
         Command::new("dpkg-shlibdeps").arg("-O").arg(shared.path("bin/gantry")).current_dir(work.path("")),

@@ -25,7 +25,7 @@ struct Part {
     /// The digest of the download, with the name of its algorithm.
     digest: Option<(&'static str, String)>,
     /// Its sources, unless they are ours.
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
 }
 
 /// All parts.
@@ -60,11 +60,11 @@ impl Materials {
                 .find(|entry| entry.contains(&format!("name = {name:?}\nversion = {version:?}\n")));
             let checksum = locked.and_then(|entry| entry.split_once("checksum = \"")?.1.get(..64));
             let digest = checksum.map(|hex| ("SHA-256", hex.to_owned()));
-            let folder = checksum.map(|_| PathBuf::from(text("manifest_path")).with_file_name(""));
+            let directory = checksum.map(|_| PathBuf::from(text("manifest_path")).with_file_name(""));
             if self.graph.contains_key(&url) {
                 self.parts.insert(
                     url,
-                    Part { name, version, licence: text("license").replace('/', " OR "), digest, folder },
+                    Part { name, version, licence: text("license").replace('/', " OR "), digest, directory },
                 );
             }
         }
@@ -87,12 +87,12 @@ impl Materials {
                 .filter(|bytes| bytes.len() == 64);
             let digest =
                 bytes.map(|bytes| ("SHA-512", bytes.iter().map(|byte| format!("{byte:02x}")).collect()));
-            let (version, licence, folder) = (text("version"), text("license"), Some(web.join(path)));
+            let (version, licence, directory) = (text("version"), text("license"), Some(web.join(path)));
             let url = format!("pkg:npm/{}@{version}", name.replace('@', "%40"));
             self.add(
                 [PANEL.to_owned()],
                 url,
-                Part { name: name.to_owned(), version, licence, digest, folder },
+                Part { name: name.to_owned(), version, licence, digest, directory },
             );
         }
         Ok(())
@@ -163,9 +163,10 @@ impl Materials {
     /// The licences and notices that come with the parts of others. Most of them must be passed on.
     pub fn licences(&self) -> Result<String, String> {
         let mut all = String::new();
-        for Part { name, version, licence, folder, .. } in self.parts.values() {
+        for Part { name, version, licence, directory, .. } in self.parts.values() {
             all += &format!("======== {name} {version}: {licence}\n\n");
-            let files = folder.iter().filter_map(|folder| folder.read_dir().ok()).flatten().flatten();
+            let files =
+                directory.iter().filter_map(|directory| directory.read_dir().ok()).flatten().flatten();
             let is_notice =
                 |name: String| ["LICEN", "COPY", "NOTICE"].iter().any(|start| name.starts_with(start));
             let notices = files.filter(|file| is_notice(file.file_name().to_string_lossy().to_uppercase()));

@@ -1,19 +1,19 @@
-//! A folder in which the files of a package are put together.
+//! A directory in which the files of a package are put together.
 
 use crate::{Outcome, printed};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
-/// Such a folder. Names are relative to it, and missing folders are made.
+/// Such a directory. Names are relative to it, and missing directories are made.
 pub struct Tree(PathBuf);
 
 impl Tree {
     /// An empty one.
-    pub fn fresh(folder: PathBuf) -> Result<Tree, String> {
-        remove(&folder)?;
-        fs::create_dir_all(&folder).map_err(|e| format!("make {}: {e}", folder.display()))?;
-        Ok(Tree(folder))
+    pub fn fresh(directory: PathBuf) -> Result<Tree, String> {
+        remove(&directory)?;
+        fs::create_dir_all(&directory).map_err(|e| format!("make {}: {e}", directory.display()))?;
+        Ok(Tree(directory))
     }
 
     /// The path of a name.
@@ -21,8 +21,8 @@ impl Tree {
         self.0.join(name)
     }
 
-    /// Makes a folder.
-    pub fn folder(&self, name: &str) -> Result<PathBuf, String> {
+    /// Makes a directory.
+    pub fn directory(&self, name: &str) -> Result<PathBuf, String> {
         let path = self.path(name);
         fs::create_dir_all(&path).map_err(|e| format!("make {}: {e}", path.display()))?;
         Ok(path)
@@ -30,7 +30,7 @@ impl Tree {
 
     /// The path for a new file.
     pub fn place(&self, name: &str) -> Result<PathBuf, String> {
-        self.folder(name.rsplit_once('/').map_or("", |(folder, _)| folder))?;
+        self.directory(name.rsplit_once('/').map_or("", |(directory, _)| directory))?;
         Ok(self.path(name))
     }
 
@@ -47,13 +47,15 @@ impl Tree {
             .map_err(|e| format!("make the link {}: {e}", path.display()))
     }
 
-    /// Takes all files of another tree into a folder, without copying their contents.
+    /// Takes all files of another tree into a directory, without copying their contents.
     pub fn link_all(&self, other: &Tree, name: &str) -> Outcome {
-        printed(Command::new("cp").args(["--archive", "--link"]).arg(other.path(".")).arg(self.folder(name)?))
-            .map(drop)
+        printed(
+            Command::new("cp").args(["--archive", "--link"]).arg(other.path(".")).arg(self.directory(name)?),
+        )
+        .map(drop)
     }
 
-    /// Compresses a file, or each file of a folder, to `NAME.gz`.
+    /// Compresses a file, or each file of a directory, to `NAME.gz`.
     pub fn compress(&self, name: &str) -> Outcome {
         printed(Command::new("gzip").args(["-9", "--no-name", "--recursive"]).arg(self.path(name))).map(drop)
     }
@@ -79,11 +81,11 @@ pub fn read(path: &Path) -> Result<String, String> {
     fs::read_to_string(path).map_err(|e| format!("read {}: {e}", path.display()))
 }
 
-/// Removes a folder, if it is there.
-pub fn remove(folder: &Path) -> Outcome {
-    match fs::remove_dir_all(folder) {
+/// Removes a directory, if it is there.
+pub fn remove(directory: &Path) -> Outcome {
+    match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(format!("remove {}: {error}", folder.display()))
+            Err(format!("remove {}: {error}", directory.display()))
         }
         _ => Ok(()),
     }

@@ -1,7 +1,7 @@
 //! A root file system with Debian's own programs, on an ext4 disk. The packages are unpacked beside the build
 //! and never installed.
 
-use super::make_folder;
+use super::make_directory;
 use crate::{Outcome, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -126,26 +126,26 @@ const LINKS: &[(&str, &str)] = &[
 const UNREAD: &[&str] = &["usr/share/doc", "usr/share/locale", "usr/share/man", "usr/share/info"];
 
 /// Path of the disk. It is created unless an earlier run has done so. Writes of the guests are discarded.
-pub fn disk(folder: &Path) -> Result<PathBuf, String> {
-    let disk = folder.join("debian.ext4");
-    let list = folder.join("debian.list");
+pub fn disk(directory: &Path) -> Result<PathBuf, String> {
+    let disk = directory.join("debian.ext4");
+    let list = directory.join("debian.list");
     let wanted = format!("{PACKAGES:?}\n{FILES:?}\n{LINKS:?}\n");
     if disk.exists() && std::fs::read_to_string(&list).is_ok_and(|text| text == wanted) {
         return Ok(disk);
     }
-    let tree = folder.join("debian");
+    let tree = directory.join("debian");
     // An interrupted run may have left an incomplete directory.
     let _ = std::fs::remove_dir_all(&tree);
-    make_folder(&tree)?;
-    let fetched = folder.join("debian.packages");
+    make_directory(&tree)?;
+    let fetched = directory.join("debian.packages");
     let _ = std::fs::remove_dir_all(&fetched);
-    make_folder(&fetched)?;
+    make_directory(&fetched)?;
     run(Command::new("apt-get").args(["download", "-q"]).args(PACKAGES).current_dir(&fetched))?;
     for archive in super::kernel::list(&fetched)? {
         super::kernel::unpack(&archive, &tree)?;
     }
     finish(&tree)?;
-    let half = folder.join("debian.part");
+    let half = directory.join("debian.part");
     let _ = std::fs::remove_file(&half);
     let mut make = Command::new("/usr/sbin/mkfs.ext4");
     run(make.args(["-q", "-F", "-d"]).arg(&tree).arg(&half).arg(SIZE))?;

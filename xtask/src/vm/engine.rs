@@ -51,19 +51,19 @@ const CALLED: [(&str, u32); 4] = [
 const DISK: u64 = 300 << 20;
 
 /// Builds the engine, and strips copies of its executables.
-pub fn build(folder: &Path) -> Outcome {
+pub fn build(directory: &Path) -> Outcome {
     let built = build::all(build::Profile::Dev)?;
     let strip =
-        |name| run(Command::new("strip").arg("-o").arg(folder.join(name)).arg(built.folder.join(name)));
+        |name| run(Command::new("strip").arg("-o").arg(directory.join(name)).arg(built.directory.join(name)));
     strip("gantry").and(strip("gantry-runtime"))
 }
 
 /// Adds the engine and the guest's checks.
-pub fn pack(archive: &mut Archive, guest: &Guest, folder: &Path) -> Outcome {
+pub fn pack(archive: &mut Archive, guest: &Guest, directory: &Path) -> Outcome {
     archive.file(&format!("/tests/{}", guest.name), 0o755, include_bytes!("engine.sh"));
-    let mut libraries = libraries(&folder.join("gantry"))?;
+    let mut libraries = libraries(&directory.join("gantry"))?;
     for name in ["gantry", "gantry-runtime"] {
-        archive.copy(&format!("/usr/bin/{name}"), &folder.join(name))?;
+        archive.copy(&format!("/usr/bin/{name}"), &directory.join(name))?;
     }
     for (path, mode) in CALLED {
         archive.file(path, mode, &std::fs::read(path).map_err(|e| format!("read {path}: {e}"))?);
@@ -82,9 +82,9 @@ pub fn libraries(program: &Path) -> Result<Vec<String>, String> {
 }
 
 /// Makes the disks: ext4, then XFS.
-pub fn disks(folder: &Path) -> Result<Vec<PathBuf>, String> {
+pub fn disks(directory: &Path) -> Result<Vec<PathBuf>, String> {
     let make = |kind: &str, flags: &[&str]| {
-        let path = folder.join(format!("quota.{kind}"));
+        let path = directory.join(format!("quota.{kind}"));
         let sized = std::fs::File::create(&path).and_then(|file| file.set_len(DISK));
         sized.map_err(|e| format!("make {}: {e}", path.display()))?;
         run(Command::new(format!("/usr/sbin/mkfs.{kind}")).arg("-q").args(flags).arg(&path)).map(|()| path)

@@ -9,10 +9,10 @@ if [ "$guest_root" = disk ]; then
 else
     /bin/busybox mount -t tmpfs -o mode=755 root /root
 fi
-for folder in /*; do
-    case $folder in
+for directory in /*; do
+    case $directory in
     /root | /init | /dev) ;;
-    *) /bin/busybox cp -a "$folder" /root/ ;;
+    *) /bin/busybox cp -a "$directory" /root/ ;;
     esac
 done
 /bin/busybox mkdir -p /root/dev

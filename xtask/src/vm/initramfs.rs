@@ -10,7 +10,7 @@ use std::path::Path;
 /// An archive in memory.
 pub struct Archive {
     bytes: Vec<u8>,
-    folders: BTreeSet<String>,
+    directories: BTreeSet<String>,
     inode: u32,
 }
 
@@ -20,14 +20,14 @@ const FOLDER: u32 = 0o040_000;
 impl Archive {
     /// Creates an empty archive.
     pub fn new() -> Self {
-        Self { bytes: Vec::new(), folders: BTreeSet::new(), inode: 0 }
+        Self { bytes: Vec::new(), directories: BTreeSet::new(), inode: 0 }
     }
 
     /// Adds a file at an absolute path, and its parent directories.
     pub fn file(&mut self, path: &str, mode: u32, content: &[u8]) {
         let name = path.trim_start_matches('/');
         for (end, _) in name.match_indices('/') {
-            if self.folders.insert(name[..end].to_owned()) {
+            if self.directories.insert(name[..end].to_owned()) {
                 self.entry(&name[..end], FOLDER | 0o755, &[]);
             }
         }
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_come_before_their_files_and_once() {
+    fn directories_come_before_their_files_and_once() {
         let mut archive = Archive::new();
         archive.file("/a/b/one", 0o755, b"1");
         archive.file("/a/b/two", 0o644, b"22");

@@ -47,15 +47,15 @@ pub struct Kernel {
 }
 
 /// Unpacks the kernel into the directory, unless an earlier run has done so.
-pub fn get(folder: &Path) -> Result<Kernel, String> {
-    let unpacked = folder.join("kernel");
+pub fn get(directory: &Path) -> Result<Kernel, String> {
+    let unpacked = directory.join("kernel");
     if let Some(kernel) = find(&unpacked) {
         return Ok(kernel);
     }
-    let half = folder.join("kernel.part");
+    let half = directory.join("kernel.part");
     // An interrupted run may have left an incomplete directory.
     let _ = std::fs::remove_dir_all(&half);
-    super::make_folder(&half)?;
+    super::make_directory(&half)?;
     let package = newest()?;
     run(Command::new("apt-get").args(["download", "-q", &package]).current_dir(&half))?;
     let archives = list(&half)?;
@@ -68,7 +68,7 @@ pub fn get(folder: &Path) -> Result<Kernel, String> {
     find(&unpacked).ok_or_else(|| format!("{package} has no kernel with modules in {}", unpacked.display()))
 }
 
-/// Unpacks a Debian package into a folder, without its scripts.
+/// Unpacks a Debian package into a directory, without its scripts.
 pub fn unpack(archive: &Path, into: &Path) -> Outcome {
     run(Command::new("dpkg-deb").arg("-x").arg(archive).arg(into))
 }
@@ -91,9 +91,9 @@ fn find(unpacked: &Path) -> Option<Kernel> {
 }
 
 /// The files in a directory.
-pub fn list(folder: &Path) -> Result<Vec<PathBuf>, String> {
-    let fail = |e| format!("list {}: {e}", folder.display());
-    let entries = std::fs::read_dir(folder).map_err(fail)?;
+pub fn list(directory: &Path) -> Result<Vec<PathBuf>, String> {
+    let fail = |e| format!("list {}: {e}", directory.display());
+    let entries = std::fs::read_dir(directory).map_err(fail)?;
     entries.map(|entry| entry.map(|e| e.path()).map_err(fail)).collect()
 }
 

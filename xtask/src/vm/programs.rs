@@ -62,10 +62,10 @@ const UNSHARE: &str = "needs options of util-linux's unshare that busybox has no
 const TMPFS: &str = "Linux maps ids on tmpfs since 6.3 only; vm-guest does it on ext4";
 
 /// Builds the programs for the guests and strips copies of them, because a guest keeps all of them in memory.
-pub fn build(folder: &Path, guests: &[&Guest]) -> Result<Vec<Program>, String> {
-    let stripped = folder.join("programs");
-    super::make_folder(&stripped)?;
-    let target = build::static_folder();
+pub fn build(directory: &Path, guests: &[&Guest]) -> Result<Vec<Program>, String> {
+    let stripped = directory.join("programs");
+    super::make_directory(&stripped)?;
+    let target = build::static_directory();
     let mut command = cargo();
     command.args([
         "build",
