@@ -76,6 +76,9 @@ pub enum Error {
         #[source]
         source: serde_json::Error,
     },
+    /// The user is not root.
+    #[error("a playground needs root to create namespaces, mounts and cgroups; run the command with sudo")]
+    NotRoot,
     /// The name is taken.
     #[error("playground {0:?} is up already; `gantry playground down --name {0}` takes it down")]
     Exists(String),
@@ -197,6 +200,9 @@ pub struct Playground {
 /// Starts a playground. `say` gets a line for each step. If a step fails, everything is removed again.
 pub fn up(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
     check(options)?;
+    if !rustix::process::geteuid().is_root() {
+        return Err(Error::NotRoot);
+    }
     if state_file(&options.name).exists() {
         return Err(Error::Exists(options.name.clone()));
     }
@@ -208,12 +214,14 @@ pub fn up(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
     outcome
 }
 
+fn check_name(name: &str) -> Result<(), Error> {
+    let is_valid = (1..=LONGEST_NAME).contains(&name.len())
+        && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
+    if is_valid { Ok(()) } else { Err(Error::BadName(name.to_owned())) }
+}
+
 fn check(options: &Options) -> Result<(), Error> {
-    let good = (1..=LONGEST_NAME).contains(&options.name.len())
-        && options.name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
-    if !good {
-        return Err(Error::BadName(options.name.clone()));
-    }
+    check_name(&options.name)?;
     if (1..=200).contains(&options.nodes) { Ok(()) } else { Err(Error::BadCount(options.nodes)) }
 }
 
@@ -258,6 +266,8 @@ fn build(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
 /// Removes a playground, or whatever is left of it. A missing one is no error. Continues after a failure, and
 /// returns the first.
 pub fn down(name: &str) -> Result<(), Error> {
+    // The name becomes part of the paths that are removed.
+    check_name(name)?;
     let mut first = None;
     let mut note = |outcome: Result<(), Error>| {
         if let Err(error) = outcome {
@@ -320,6 +330,7 @@ pub fn names() -> Vec<String> {
 impl Playground {
     /// The playground of this name.
     pub fn open(name: &str) -> Result<Self, Error> {
+        check_name(name)?;
         let path = state_file(name);
         let text = fs::read(&path).map_err(|_| Error::NotUp(name.to_owned()))?;
         serde_json::from_slice(&text).map_err(|source| Error::State { path, source })
@@ -478,6 +489,15 @@ mod tests {
                 let _ = fs::remove_dir(&above);
             }
         });
+    }
+
+    #[test]
+    fn a_path_is_not_taken_for_the_name_of_a_playground() {
+        let directory = tempfile::tempdir().unwrap();
+        let name = directory.path().to_str().unwrap();
+        assert!(matches!(down(name), Err(Error::BadName(_))));
+        assert!(directory.path().exists());
+        assert!(matches!(Playground::open(name), Err(Error::BadName(_))));
     }
 
     #[test]

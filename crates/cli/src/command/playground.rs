@@ -1,7 +1,7 @@
 //! `gantry playground …`
 
 use crate::error::Result;
-use crate::playground::{self, Options};
+use crate::playground::{self, Options, Playground};
 use crate::table::{self, List, Shape};
 use clap::{Args, Subcommand};
 
@@ -61,7 +61,7 @@ pub struct Status {
 pub fn run(arguments: Arguments) -> Result<()> {
     match arguments.action {
         Action::Up(arguments) => up(arguments),
-        Action::Down(name) => Ok(playground::down(&name.prefix)?),
+        Action::Down(name) => down(&name.prefix),
         Action::Status(arguments) => status(&arguments),
         Action::Hold => playground::hold(),
     }
@@ -78,6 +78,17 @@ fn up(arguments: Up) -> Result<()> {
             first.socket.display()
         ));
         table::line(&format!("Take it all away again with: gantry playground down --name {}", play.name));
+    }
+    Ok(())
+}
+
+fn down(name: &str) -> Result<()> {
+    let was_up = !matches!(Playground::open(name), Err(playground::Error::NotUp(_)));
+    // A playground whose `up` was killed has no state file, but may have left other things.
+    playground::down(name)?;
+    match was_up {
+        true => table::line(&format!("Removed the playground {name}.")),
+        false => eprintln!("WARNING: no playground {name:?} is up; --name selects another one"),
     }
     Ok(())
 }
