@@ -67,7 +67,7 @@ impl Demo {
     /// Keeps the nodes running, for `--keep`, and names the address of their panel.
     pub fn leave_running(mut self) -> Step {
         println!(
-            "\nThe cluster stays up; `gantry playground down --prefix {}` takes it away.",
+            "\nThe cluster is still running. To remove it: gantry playground down --name {}",
             self.playground.name
         );
         let alive = self.alive().next().map(|node| node.number);
@@ -335,6 +335,9 @@ impl Demo {
     /// Prints commands that the user can try now.
     pub fn say_how_to_go_on(&self) {
         title("By hand");
+        if let Some(directory) = gantry().parent() {
+            println!("  export PATH=\"{}:$PATH\"", directory.display());
+        }
         for node in self.alive() {
             println!("  docker -H unix://{} service ls        # {}", node.socket.display(), node.hostname);
         }
@@ -344,7 +347,7 @@ impl Demo {
                 node.socket.display()
             );
         }
-        println!("  gantry playground status --prefix {}", self.playground.name);
+        println!("  gantry playground status --name {}", self.playground.name);
     }
 
     fn awaited(&self, node: usize, args: &[&str], good: impl Fn(&str) -> bool) -> Result<String, Failure> {

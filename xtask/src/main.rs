@@ -19,7 +19,7 @@ use std::process::{Command, ExitCode};
 
 const USAGE: &str = "cargo xtask COMMAND
 
-  demo [--keep]    Start three nodes on this machine, run a service and kill the leader; --keep leaves the cluster up
+  demo [--keep]    Start three nodes on this machine, run a service and kill the leader; --keep leaves the cluster and its dashboard up
   test [OPTIONS] [TEXT…] [-- NEXTEST_ARGS…]
                    Run the default tier, or those of its tests whose name contains TEXT
       --full         Run the full tier: also third-party suites, etcd, runc and crun, long fault runs, VMs, the upgrade

@@ -129,15 +129,16 @@ impl Options {
     /// Fails if one of the filters matches no test, so that a typo cannot go unnoticed beside another filter.
     pub fn check_matches(&self, listed: &[Listed]) -> Outcome {
         let unmatched = self.filters.iter().find(|filter| !listed.iter().any(|test| filter.matches(test)));
-        let hint = if self.tier == Tier::Full { "" } else { " in this tier; --full has more tests" };
+        let hint = if self.tier == Tier::Full { "" } else { " in this tier (--full has more tests)" };
         match unmatched {
             None => Ok(()),
             Some(Filter::Area(area)) => {
                 Err(format!("the area {area:?} has no test{hint}. ARCHITECTURE.md lists the areas"))
             }
-            Some(Filter::Contains(text) | Filter::Exact(text)) => {
-                Err(format!("{text:?} matches no test{hint}"))
-            }
+            Some(Filter::Contains(text)) => Err(format!("{text:?} matches no test{hint}")),
+            Some(Filter::Exact(name)) => Err(format!(
+                "no test is named {name:?}{hint}. --exact needs the whole name, as in AREA::NAME"
+            )),
         }
     }
 
