@@ -50,8 +50,8 @@ pub fn run_all(args: &[String]) -> Outcome {
         tree::Tree::fresh(artifacts.clone())?;
     }
     command.env("GANTRY_ARTIFACTS", artifacts).args(&options.nextest_args);
-    // The variable would override `retries = 0`.
-    command.env_remove("NEXTEST_RETRIES");
+    // These would override `retries = 0`, and let a run without tests pass.
+    command.env_remove("NEXTEST_RETRIES").env_remove("NEXTEST_NO_TESTS");
     // A run without any test fails, unless it is a shard and other shards have tests to run.
     if selected.iter().all(|test| test.skipped) && listed.iter().any(|test| !test.skipped) {
         command.arg("--no-tests=warn");

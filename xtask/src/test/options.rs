@@ -59,9 +59,28 @@ fn escape(text: &str) -> String {
     escaped.collect()
 }
 
-/// Flags of nextest that would run other tests than xtask has prepared and reports on, or retry them.
-const RESERVED: [&str; 7] =
-    ["-E", "--filter", "--partition", "--ignore-default-filter", "--run-ignored", "--no-tests", "--retries"];
+/// The flags that are passed on to nextest. Others could leave out selected tests, or retry them.
+const NEXTEST_SWITCHES: [&str; 2] = ["--no-capture", "--fail-fast"];
+/// Like [`NEXTEST_SWITCHES`], but each takes a value.
+const NEXTEST_OPTIONS: [&str; 5] =
+    ["--status-level", "--success-output", "--failure-output", "--test-threads", "--stress-count"];
+
+/// Fails unless the arguments consist of [`NEXTEST_SWITCHES`] and [`NEXTEST_OPTIONS`].
+fn check_nextest_args(args: &[String]) -> Outcome {
+    let mut args = args.iter().map(String::as_str);
+    while let Some(arg) = args.next() {
+        match arg.split_once('=') {
+            Some((flag, _)) if NEXTEST_OPTIONS.contains(&flag) => {}
+            None if NEXTEST_OPTIONS.contains(&arg) => _ = args.next(),
+            None if NEXTEST_SWITCHES.contains(&arg) => {}
+            _ => {
+                let allowed = [&NEXTEST_SWITCHES[..], &NEXTEST_OPTIONS].concat().join(", ");
+                return Err(format!("{arg} is not allowed after --. These flags are: {allowed}"));
+            }
+        }
+    }
+    Ok(())
+}
 
 /// The parsed arguments.
 #[derive(Debug, Default)]
@@ -76,7 +95,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Fails on an unknown flag, a missing value, or a flag for nextest that is [`RESERVED`].
+    /// Fails on an unknown flag, a missing value, or an argument for nextest that is not allowed.
     pub fn parse(args: &[String]) -> Result<Self, String> {
         let (mut options, mut args) = (Self::default(), args.iter().cloned());
         while let Some(arg) = args.next() {
@@ -97,13 +116,8 @@ impl Options {
                 _ => options.filters.push(Filter::Contains(arg)),
             }
         }
-        let is_reserved = |arg: &&String| RESERVED.iter().any(|flag| arg.starts_with(flag));
-        match options.nextest_args.iter().find(is_reserved) {
-            Some(arg) => Err(format!(
-                "{arg} would change which tests run, or how often; select tests with TEXT, --area, --exact or --shard"
-            )),
-            None => Ok(options),
-        }
+        check_nextest_args(&options.nextest_args)?;
+        Ok(options)
     }
 
     /// Whether the arguments select the whole tier, or a shard of it, rather than tests by name.
@@ -200,9 +214,10 @@ mod tests {
 
     #[test]
     fn arguments_for_nextest_cannot_select_or_retry_tests() {
-        for flag in ["-Eall()", "--filterset", "--retries=2"] {
+        for flag in ["-vE", "--filterset", "--retries=2", "--no-run", "--", "name"] {
             assert!(parse(&["volume", "--", flag]).unwrap_err().starts_with(flag));
         }
-        assert_eq!(parse(&["--", "--no-capture"]).unwrap().nextest_args, ["--no-capture"]);
+        let args = ["--", "--no-capture", "--status-level", "pass", "--test-threads=1"];
+        assert_eq!(parse(&args).unwrap().nextest_args, args[1..]);
     }
 }
