@@ -136,10 +136,8 @@ fn grows_with_processor_time(nodes: &Nodes) {
 
 fn follows_a_figure(nodes: &Nodes) {
     // A web page with a number. The leading manager's node asks for it.
-    let figure = nodes.service("figure").publish("7100:80").runs_script(
-        "echo 45 > /tmp/index.html; while :; do { printf 'HTTP/1.0 200 OK\\r\\n\\r\\n'; cat /tmp/index.html; } | nc -l -p 80; done",
-    );
-    let figure = figure.create();
+    let script = "echo 45 > /tmp/index.html; exec busybox httpd -f -h /tmp";
+    let figure = nodes.service("figure").publish("7100:80").runs_script(script).create();
     let address = format!("gantry.scale.metric=http://{}:7100/", nodes.address(1));
     let policy =
         "--label gantry.scale.max=5 --label gantry.scale.metric-each=20 --label gantry.scale.calm=1s";
