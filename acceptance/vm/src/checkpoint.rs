@@ -152,8 +152,10 @@ fn left_running() {
 }
 
 fn ahead() {
-    // The megabyte does not change, so only the first images contain it.
-    let container = Container::script(&format!("big=$(head -c 1000000 /dev/zero | tr '\\0' x); {COUNTER}"));
+    // The megabyte does not change, so only the first images contain it. Another shell counts, because a child
+    // that is dumped between fork and exec has its own copy of its parent's memory.
+    let script = format!("big=$(head -c 1000000 /dev/zero | tr '\\0' x); sh -c '{COUNTER}'; exit");
+    let container = Container::script(&script);
     start(&container, &[]);
     await_count(&container, 3);
     container.ok(&["checkpoint", "--pre-dump", "--image-path", "ahead", "ID"]);
