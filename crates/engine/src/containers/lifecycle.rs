@@ -434,4 +434,8 @@ pub(crate) fn fill_end(record: &mut Record, status: &ExitStatus, finished: Times
     // Only a monitor knows when the run began.
     record.state.is_lost = status.started_at.is_empty();
     record.state.finished_at = Some(finished);
+    // A short process may have exited before the engine recorded its start. The monitor's time is from before that.
+    if record.state.started_at >= Some(finished) {
+        record.state.started_at = Some(status.started_at.parse().unwrap_or(finished));
+    }
 }
