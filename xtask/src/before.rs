@@ -1,7 +1,7 @@
 //! The older build, from which the upgrade tests start. It is built once from its commit and kept in the
 //! target directory.
 
-use crate::{Outcome, build, cargo, root, run};
+use crate::{Outcome, build, cargo, create_directory, root, run};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -28,7 +28,7 @@ pub fn gantry() -> Result<PathBuf, String> {
 
 fn make(directory: &std::path::Path) -> Outcome {
     let (source, target) = (directory.join("source"), directory.join("target"));
-    std::fs::create_dir_all(&source).map_err(|e| format!("make {}: {e}", source.display()))?;
+    create_directory(&source)?;
     let archive = directory.join("source.tar");
     // This fails in a shallow clone, which lacks the commit.
     run(Command::new("git").args(["archive", COMMIT, "--output"]).arg(&archive).current_dir(root()))?;

@@ -1,7 +1,7 @@
 //! Builds what a node needs: `gantry`, the static `gantry-runtime`, the sample server and the helper
 //! programs.
 
-use crate::{Outcome, cargo, root, run};
+use crate::{Outcome, cargo, create_directory, root, run};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -103,8 +103,7 @@ pub fn all(profile: Profile) -> Result<Built, String> {
     main.and(statics.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))?;
     // All executables are copied to one directory, because the daemon looks for gantry-runtime beside itself.
     // In cargo's own directory there would be a dynamically linked gantry-runtime beside gantry.
-    std::fs::create_dir_all(&built.directory)
-        .map_err(|e| format!("make {}: {e}", built.directory.display()))?;
+    create_directory(&built.directory)?;
     for name in ["gantry-runtime", "sample-server", "oci-probe"] {
         place(&static_directory.join(name), &built.directory.join(name))?;
     }

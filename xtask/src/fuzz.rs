@@ -2,9 +2,9 @@
 //! instrumentation. This works with the stable toolchain. The address sanitizer would need a nightly one and
 //! is not used, because the fuzzed code contains no `unsafe`.
 
-use std::{fs, path::PathBuf};
+use std::path::PathBuf;
 
-use crate::{Outcome, cargo, root, run};
+use crate::{Outcome, cargo, create_directory, root, run};
 
 /// The source of each is `fuzz/targets/NAME.rs`. The parsers themselves are called in
 /// crates/runtime/tests/integration/parsers.
@@ -65,7 +65,7 @@ fn run_one(program: &PathBuf, target: &str, seconds: u32) -> Outcome {
     let directory = root().join("target/fuzz/corpus").join(target);
     let artifacts = root().join("target/fuzz/artifacts").join(target);
     for directory in [&directory, &artifacts] {
-        fs::create_dir_all(directory).map_err(|e| format!("make {}: {e}", directory.display()))?;
+        create_directory(directory)?;
     }
     let mut command = std::process::Command::new(program);
     command.current_dir(root());

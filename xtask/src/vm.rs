@@ -12,7 +12,7 @@ mod initramfs;
 mod kernel;
 mod programs;
 
-use crate::{Outcome, packages, root, run};
+use crate::{Outcome, create_directory, packages, run};
 use guests::{Guest, Module, Root};
 use initramfs::Archive;
 use std::path::{Path, PathBuf};
@@ -25,9 +25,8 @@ const DISK: u64 = 64 << 20;
 /// guests select them. Another argument selects tests by a part of their names.
 pub fn run_all(args: &[String]) -> Outcome {
     packages::install(packages::FOR_VM)?;
-    let directory =
-        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from).join("vm");
-    make_directory(&directory)?;
+    let directory = crate::build::target().join("vm");
+    create_directory(&directory)?;
     let kernel = kernel::get(&directory)?;
     let (chosen, filter) = guests::choose(args)?;
     let has_engine = |guest: &&Guest| guest.root == Root::Engine;
@@ -67,10 +66,6 @@ fn try_guest(
         Root::Debian { .. } => vec![debian::disk(directory)?],
     };
     console::watch(boot(guest, kernel, &archive, &disks)?, guest.limit)
-}
-
-fn make_directory(path: &Path) -> Outcome {
-    std::fs::create_dir_all(path).map_err(|e| format!("make {}: {e}", path.display()))
 }
 
 /// Creates an empty ext4 file system. It tests id-mapped mounts, for which files need owners on disk.

@@ -1,6 +1,6 @@
 //! A directory in which the files of a package are put together.
 
-use crate::{Outcome, printed};
+use crate::{Outcome, create_directory, printed};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
@@ -12,7 +12,7 @@ impl Tree {
     /// An empty one.
     pub fn fresh(directory: PathBuf) -> Result<Tree, String> {
         remove(&directory)?;
-        fs::create_dir_all(&directory).map_err(|e| format!("make {}: {e}", directory.display()))?;
+        create_directory(&directory)?;
         Ok(Tree(directory))
     }
 
@@ -24,7 +24,7 @@ impl Tree {
     /// Makes a directory.
     pub fn directory(&self, name: &str) -> Result<PathBuf, String> {
         let path = self.path(name);
-        fs::create_dir_all(&path).map_err(|e| format!("make {}: {e}", path.display()))?;
+        create_directory(&path)?;
         Ok(path)
     }
 

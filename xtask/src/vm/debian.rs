@@ -1,7 +1,7 @@
 //! A root file system with Debian's own programs, on an ext4 disk. The packages are unpacked beside the build
 //! and never installed.
 
-use super::make_directory;
+use crate::create_directory;
 use crate::{Outcome, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -136,10 +136,10 @@ pub fn disk(directory: &Path) -> Result<PathBuf, String> {
     let tree = directory.join("debian");
     // An interrupted run may have left an incomplete directory.
     let _ = std::fs::remove_dir_all(&tree);
-    make_directory(&tree)?;
+    create_directory(&tree)?;
     let fetched = directory.join("debian.packages");
     let _ = std::fs::remove_dir_all(&fetched);
-    make_directory(&fetched)?;
+    create_directory(&fetched)?;
     run(Command::new("apt-get").args(["download", "-q"]).args(PACKAGES).current_dir(&fetched))?;
     for archive in super::kernel::list(&fetched)? {
         super::kernel::unpack(&archive, &tree)?;

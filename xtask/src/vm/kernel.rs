@@ -55,7 +55,7 @@ pub fn get(directory: &Path) -> Result<Kernel, String> {
     let half = directory.join("kernel.part");
     // An interrupted run may have left an incomplete directory.
     let _ = std::fs::remove_dir_all(&half);
-    super::make_directory(&half)?;
+    crate::create_directory(&half)?;
     let package = newest()?;
     run(Command::new("apt-get").args(["download", "-q", &package]).current_dir(&half))?;
     let archives = list(&half)?;

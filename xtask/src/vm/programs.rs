@@ -64,7 +64,7 @@ const TMPFS: &str = "Linux maps ids on tmpfs since 6.3 only; vm-guest does it on
 /// Builds the programs for the guests and strips copies of them, because a guest keeps all of them in memory.
 pub fn build(directory: &Path, guests: &[&Guest]) -> Result<Vec<Program>, String> {
     let stripped = directory.join("programs");
-    super::make_directory(&stripped)?;
+    crate::create_directory(&stripped)?;
     let target = build::static_directory();
     let mut command = cargo();
     command.args([
