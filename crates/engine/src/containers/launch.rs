@@ -21,6 +21,7 @@ use futures_util::future::BoxFuture;
 use gantry_model::container::IpcMode;
 use gantry_runtime::monitor::{Failure, LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, Report};
 use gantry_runtime::oci;
+use jiff::Timestamp;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
@@ -201,9 +202,14 @@ impl Containers {
             let joining = self.processes.joining(container, true);
             client.join(&dir, joining).await.map_err(io("attach to monitor in", &dir))?;
         }
+        // A short process can exit before the report arrives, so a later time could be after `finished_at`.
+        let started_at = Timestamp::now();
         spawned.order_start().await?;
         match spawned.report().await? {
-            Report::Started { .. } => Ok(launched),
+            Report::Started { .. } => {
+                container.record().state.started_at = Some(started_at);
+                Ok(launched)
+            }
             Report::Failed(failure) => Err(start_error(failure)),
             other @ Report::Created { .. } => Err(unexpected(container, &other)),
         }

@@ -127,7 +127,6 @@ impl Containers {
             record.state.exit_code = 0;
             record.state.error.clear();
             record.state.oom_killed = false;
-            record.state.started_at = Some(Timestamp::now());
             if let Some(health) = &mut record.state.health {
                 (health.status, health.failing_streak) = (HealthStatus::Starting, 0);
             }
@@ -434,8 +433,4 @@ pub(crate) fn fill_end(record: &mut Record, status: &ExitStatus, finished: Times
     // Only a monitor knows when the run began.
     record.state.is_lost = status.started_at.is_empty();
     record.state.finished_at = Some(finished);
-    // A short process may have exited before the engine recorded its start. The monitor's time is from before that.
-    if record.state.started_at >= Some(finished) {
-        record.state.started_at = Some(status.started_at.parse().unwrap_or(finished));
-    }
 }
