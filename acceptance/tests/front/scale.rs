@@ -104,21 +104,19 @@ fn woken_by_a_connection(nodes: &Nodes) {
     let url = format!("http://{}/", vip.and_then(|vip| vip.split('/').next()).expect("a virtual address"));
     let stranger = nodes.docker(node).try_run(["run", "--rm", &image(nodes), "/sample-server", "get", &url]);
     assert!(stranger.code != 0 && !stranger.out.contains("host="), "{stranger:?}");
-    // It may have fallen asleep meanwhile, and that task may still be ending.
-    let served = wait::until("one task serves", SOON, || {
-        let answer = request::get_within(SOON, &format!("{}:7000", nodes.address(2)), "store", "")?;
-        let served = store.containers();
-        let is_awake = served == values(&answer, "host") && number(nodes, "store") == 1;
-        wait::that(is_awake, format!("{served:?} {answer}")).map(|()| served)
-    });
-    // Connections keep it awake, open ones and short ones.
+    // A task that is still running may already be past its idle timeout, so start with a new one.
+    asleep();
+    let address = format!("{}:7000", nodes.address(2));
+    let host = |answer: Result<String, String>| values(&answer.expect("it is answered"), "host");
+    let first_host = host(request::get_within(SOON, &address, "store", ""));
+    assert_eq!(first_host.len(), 1, "{first_host:?}");
+    // Short connections keep it awake for three idle timeouts. A CLI call in between could take longer than one.
     for _ in 0..10 {
-        let short = request::get_at(&format!("{}:7000", nodes.address(2)), "store", "");
-        assert!(short.is_ok(), "{short:?}");
         std::thread::sleep(Duration::from_millis(600));
+        assert_eq!(host(request::get_at(&address, "store", "")), first_host, "it was in use");
     }
-    assert_eq!(store.containers(), served, "it was in use");
-    let mut open = std::net::TcpStream::connect(format!("{}:7000", nodes.address(2))).expect("it is taken");
+    // So does an open connection.
+    let mut open = std::net::TcpStream::connect(&address).expect("it is taken");
     std::io::Write::write_all(&mut open, b"GET /?ms=5000 HTTP/1.1\r\nHost: store\r\n\r\n")
         .expect("it is sent");
     let mut first = [0; 15];
