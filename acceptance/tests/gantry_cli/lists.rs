@@ -16,6 +16,9 @@ pub const CASES: &[Case<Nodes>] = &[
     full("unknown_filters_and_fields_are_refused", unknown_filters_and_fields_are_refused),
 ];
 
+/// Ages change every second during an object's first minute, so two slow calls may differ until that is over.
+const AGES_STABLE: Duration = Duration::from_secs(90);
+
 /// Checks that both clients print the same. Ages change between two calls, so the comparison is repeated
 /// until it succeeds.
 fn same(nodes: &Nodes, line: &str) {
@@ -25,14 +28,10 @@ fn same(nodes: &Nodes, line: &str) {
 
 fn same_words(nodes: &Nodes, words: &[&str]) {
     let (own, stock) = (nodes.cli(1), nodes.docker(1));
-    wait::until(
-        &format!("gantry and docker print the same for {}", words.join(" ")),
-        Duration::from_secs(8),
-        || {
-            let (own, stock) = (own.ok_args(words), stock.ok_args(words));
-            wait::that(own == stock, format!("\n{own}\n--- docker:\n{stock}"))
-        },
-    );
+    wait::until(&format!("gantry and docker print the same for {}", words.join(" ")), AGES_STABLE, || {
+        let (own, stock) = (own.ok_args(words), stock.ok_args(words));
+        wait::that(own == stock, format!("\n{own}\n--- docker:\n{stock}"))
+    });
 }
 
 /// Checks that our JSON lines have every field of docker's. They may have more.
