@@ -122,6 +122,9 @@ fn woken_by_a_connection(nodes: &Nodes) {
     let mut first = [0; 15];
     std::io::Read::read_exact(&mut open, &mut first).expect("it is answered in the end");
     assert_eq!(&first, b"HTTP/1.1 200 OK");
+    // The connection is still open, so slow CLI calls cannot let it go idle.
+    assert_eq!(store.containers(), first_host, "it was in use");
+    assert_eq!(number(nodes, "store"), 1);
 }
 
 fn grows_with_processor_time(nodes: &Nodes) {
